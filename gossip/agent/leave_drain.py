@@ -48,7 +48,9 @@ BUDGET = 7.5
 """Maximum seconds for a leave. Docker kills a container after ten, and the application needs some of them."""
 LEAVE_TIME = 2.0
 """Seconds of `BUDGET` that are reserved for the leave broadcast."""
-RETURN_TIME = 5.0
+EXIT_TIME = 0.5
+"""Seconds of `BUDGET` that remain after the wait for Serf event handlers, which covers the broadcast."""
+RESTART_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
 
 log = logging.getLogger("gossip.agent")
@@ -78,7 +80,7 @@ class LeaveDrain:
     @property
     def deadline(self) -> float:
         """The Trio time at which the leave broadcast must begin."""
-        reserved = LEAVE_TIME - 1.5 + SCRIPT_TIME if self._waits_for_scripts else LEAVE_TIME
+        reserved = SCRIPT_TIME + EXIT_TIME if self._waits_for_scripts else LEAVE_TIME
         return self._began + BUDGET - reserved
 
     async def wait(self) -> None:
@@ -108,7 +110,7 @@ class LeaveDrain:
         """Return the load balancers that may be restarting, each with the time until which to wait for it."""
         now = self._driver.now()
         gone = (m for m in members if m.status is MemberStatus.LEFT and TAG in m.tags)
-        return {m.name: m.changed_at + RETURN_TIME for m in gone if now < m.changed_at + RETURN_TIME}
+        return {m.name: m.changed_at + RESTART_TIME for m in gone if now < m.changed_at + RESTART_TIME}
 
     def _forget_absent(self) -> None:
         for name, until in self._returning.items():

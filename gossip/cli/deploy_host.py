@@ -13,10 +13,10 @@ from types import FrameType
 from typing import TypeVar
 
 from gossip.cli import service_probe
-from gossip.cli.child_command import SIGNALLED, ChildCommand
+from gossip.cli.child_command import SIGNALLED, ChildCommand, is_output_closed
 from gossip.cli.output import report_progress
 from gossip.drain.holds import owner_event
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView
+from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.drain.outcome import NOT_CONFIRMED
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
@@ -58,6 +58,7 @@ class RealHost:
         self._client: Client | None = None
         self._subscription: Client | None = None
         self._name = ""
+        self._advertised_host = ""
         self._connections = 0
         self._is_interrupted = False
 
@@ -111,6 +112,7 @@ class RealHost:
                 for each in client.members()
             ]
         me = next(member for member in members if member.name == self._name)
+        self._advertised_host = me.host
         return ClusterView(me, [member for member in members if member is not me], self._connections)
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
@@ -144,19 +146,22 @@ class RealHost:
                     break
         return responses
 
-    async def probe(self, endpoint: Endpoint, check: str) -> str:
-        """Return why `endpoint` is not ready, or ""."""
-        return service_probe.probe(endpoint, check)
+    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+        """Return whether `endpoint` is ready."""
+        return service_probe.probe(endpoint, check, headers, is_own=endpoint[0] == self._advertised_host)
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the sockets that listen at `endpoint`."""
         return service_probe.listening_sockets(endpoint)
 
-    def start_command(self) -> None:
-        """Start the deploy's command."""
+    def is_output_closed(self) -> bool:
+        """Return whether this process's output has lost its reader."""
+        return is_output_closed()
+
+    def start_command(self) -> str:
+        """Start the deploy's command. Return why that has failed, or ""."""
         assert self._command is not None
-        if failure := self._command.start():
-            self.log(f"run: {failure}")
+        return self._command.start()
 
     async def wait_for_command(self, seconds: float) -> int | None:
         """Return the command's exit code, or None if it is still running after `seconds`."""

@@ -1,11 +1,13 @@
 """Examines a service from its own host: whether it is ready, and which socket it listens on."""
 
 import socket
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from sys import byteorder
 
+from gossip.drain.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.host_port import host_port
@@ -15,46 +17,102 @@ RESPONSE_TIMEOUT = 3.0
 _LISTEN = "0A"
 
 
-def probe(endpoint: Endpoint, check: str) -> str:
-    """Return why the service at `endpoint` is not ready, or "".
+def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own: bool = False) -> ProbeResult:
+    """Return whether the service at `endpoint` is ready.
 
-    `check` is a path, or an ``http://`` URL whose host is sent as the Host header. The request always goes to
-    `endpoint`. Without a `check`, an accepted connection is enough.
+    Args:
+        endpoint: where the load balancers reach the service.
+        check: a path, or an ``http://`` URL whose host replaces the Host header. Without a `check`, an
+            accepted connection is enough.
+        headers: those of the load balancers' health check.
+        is_own: whether `endpoint` has the address that this host advertises.
     """
-    try:
-        connection = socket.create_connection(endpoint, CONNECT_TIMEOUT)
-    except OSError:
-        return f"nothing accepts connections at {host_port(*endpoint)}"
-    with connection:
-        return _request(connection, endpoint, check) if check else ""
+    for address in _addresses(endpoint, is_own=is_own):
+        try:
+            connection = socket.create_connection(address, CONNECT_TIMEOUT)
+        except OSError:
+            continue
+        with connection:
+            return _request(connection, endpoint, check, headers) if check else ProbeResult()
+    return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
 
 
-def _request(connection: socket.socket, endpoint: Endpoint, check: str) -> str:
-    """Request `check` over `connection`, and return why the response is not a success, or ""."""
+def _addresses(endpoint: Endpoint, *, is_own: bool) -> Iterator[Endpoint]:
+    """Yield `endpoint`, and then the local listeners on its port if this host is behind NAT.
+
+    Such a host often cannot reach the address that it advertises.
+    """
+    yield endpoint
+    if is_own and not _is_local(endpoint[0]):
+        for address, _ in _listeners(endpoint[1]):
+            if address.is_unspecified:
+                yield "127.0.0.1" if address.version == 4 else "::1", endpoint[1]
+            elif not address.is_loopback:
+                yield str(address), endpoint[1]
+
+
+def _is_local(host: str) -> bool:
+    with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as unused:
+        unused.bind((host, 0))
+        return True
+    return False
+
+
+def _request(
+    connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str]
+) -> ProbeResult:
+    """Request `check` over `connection`."""
     from http.client import HTTPConnection, HTTPException  # slow to import, and needed only with --check
     from urllib.parse import urlsplit
 
     where, url = host_port(*endpoint), urlsplit(check)
     path = (url.path or "/") + (f"?{url.query}" if url.query else "")
+    sent = {"Host": where, "User-Agent": "gossip-deploy"} | {n.title(): value for n, value in headers.items()}
+    if url.netloc:
+        sent["Host"] = url.netloc
+    request = f"GET {path} at {where}"
     client = HTTPConnection(*endpoint)
     client.sock = connection
     connection.settimeout(RESPONSE_TIMEOUT)
     try:
-        client.request("GET", path, headers={"Host": url.netloc or where, "User-Agent": "gossip-deploy"})
+        client.request("GET", path, headers=sent)
         with client.getresponse() as response:
             status = response.status
     except TimeoutError:
-        return f"GET {path} at {where} gets no response"
+        return ProbeResult(f"{request} gets no response")
     except OSError as error:
-        return f"GET {path} at {where} fails: {os_reason(error)}"
+        return ProbeResult(f"{request} fails: {os_reason(error)}")
     except HTTPException:
-        return f"GET {path} at {where} gets a response that is not HTTP"
-    return "" if 200 <= status < 400 else f"GET {path} at {where} returns {status}"
+        return ProbeResult(f"{request} gets a response that is not HTTP")
+    except ValueError:
+        return ProbeResult(
+            f"{request} cannot be sent: the load balancer's health check has an invalid header"
+        )
+    return _result(request, status, sent["Host"])
+
+
+def _result(request: str, status: int, host: str) -> ProbeResult:
+    if status == 400:  # how Django rejects a host name
+        return ProbeResult(
+            f"{request} returns 400 for the Host {host} (--check http://HOST/PATH sends another)"
+        )
+    if not 200 <= status < 400:
+        return ProbeResult(f"{request} returns {status}")
+    if status >= 300:
+        advice = "give --check a path that returns 200"
+        return ProbeResult(warning=f"{request} returns the redirect {status}, which proves little: {advice}")
+    return ProbeResult()
 
 
 def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
     """Return the inodes of the sockets in this network namespace that accept connections for `endpoint`."""
-    inodes = set()
+    host, port = endpoint
+    return frozenset(inode for at, inode in _listeners(port) if at.is_unspecified or str(at) == host)
+
+
+def _listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
+    """Return the address and the inode of each socket that listens on `port`."""
+    found = []
     for table in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as lines:
             next(lines, None)
@@ -62,13 +120,13 @@ def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
                 fields = line.split()
                 if fields[3] != _LISTEN:
                     break  # the kernel lists the listeners first, and a busy host has many connections
-                address, _, port = fields[1].partition(":")
-                if int(port, 16) == endpoint[1] and _serves(address, endpoint[0]):
-                    inodes.add(fields[9])
-    return frozenset(inodes)
+                hex_address, _, hex_port = fields[1].partition(":")
+                if int(hex_port, 16) == port:
+                    found.append((_address(hex_address), fields[9]))
+    return found
 
 
-def _serves(hex_address: str, host: str) -> bool:
+def _address(hex_address: str) -> IPv4Address | IPv6Address:
     words = (int(hex_address[start : start + 8], 16) for start in range(0, len(hex_address), 8))
     address = ip_address(b"".join(word.to_bytes(4, byteorder) for word in words))
-    return address.is_unspecified or str(getattr(address, "ipv4_mapped", None) or address) == host
+    return getattr(address, "ipv4_mapped", None) or address

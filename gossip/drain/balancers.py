@@ -2,7 +2,7 @@
 
 Serf delivers a query at most once, and a response can be lost, so the caller repeats `Poll.ask` until it is
 satisfied. A missing response never counts as consent. A load balancer that has left or failed is waited for
-during `RETURN_TIME`, because its HAProxy keeps running and it may only be restarting.
+during `ABSENT_AFTER`, because its HAProxy keeps running and it may only be restarting.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -13,7 +13,8 @@ from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.host import PRESENT, AgentLostError, ClusterView, DeployHost
 
-RETURN_TIME = 10.0
+ABSENT_AFTER = 10.0
+"""Seconds for which a command waits for a load balancer that has left or failed."""
 FIRST_WAIT, WAIT = 0.5, 1.5
 """Seconds that a load balancer may delay a report that is not final: in the first round, and later."""
 TRANSIT_TIMES = (1.0, 1.0, 2.0, 4.0)
@@ -54,7 +55,7 @@ class Balancers:
         gone = {m.name for m in view.others if m.name in self.versions and m.status not in PRESENT}
         # If there is no other load balancer, the command cannot go on without them, so it waits a little.
         long_gone = gone - set(recently_gone) if self.versions.keys() - gone else set()
-        self._gone_since = dict.fromkeys(long_gone, host.now() - RETURN_TIME)
+        self._gone_since = dict.fromkeys(long_gone, host.now() - ABSENT_AFTER)
         self.update(view)
 
     def update(self, view: ClusterView) -> set[str]:
@@ -66,16 +67,20 @@ class Balancers:
             if name in present:
                 self._gone_since.pop(name, None)
                 self.absent.pop(name, None)
-            elif now >= self._gone_since.setdefault(name, now) + RETURN_TIME:
+            elif now >= self._gone_since.setdefault(name, now) + ABSENT_AFTER:
                 self.absent[name] = statuses.get(name, UNKNOWN)
         return present
+
+    def older_than(self, version: int) -> list[str]:
+        """Return the load balancers that speak an earlier version of the protocol."""
+        return sorted(name for name, spoken in self.versions.items() if spoken < version)
 
     def note_gone(self, names: Iterable[str]) -> None:
         """Count load balancers as absent that left or failed before this host's agent could know them."""
         for name in names:
             if name not in self.versions:
-                self.versions[name] = protocol.HOLD_VERSION
-                self._gone_since[name] = self._host.now() - RETURN_TIME
+                self.versions[name] = protocol.RELEASE_VERSION
+                self._gone_since[name] = self._host.now() - ABSENT_AFTER
                 self.absent[name] = UNKNOWN
 
 
@@ -106,12 +111,15 @@ class Poll:
 
     @property
     def _asked(self) -> list[str]:
-        _, oldest = _LEGACY_QUERIES.get(self._request.question, ("", None))
-        return [
-            name
-            for name, version in sorted(self._balancers.versions.items())
-            if not self._is_legacy(name) or (oldest is not None and version >= oldest)
-        ]
+        return [name for name in sorted(self._balancers.versions) if self._understands(name)]
+
+    def _understands(self, name: str) -> bool:
+        question, version = self._request.question, self._balancers.versions[name]
+        if question is Question.CANCEL:
+            return version >= protocol.RELEASE_VERSION
+        if not self._is_legacy(name):
+            return True
+        return question in _LEGACY_QUERIES and version >= _LEGACY_QUERIES[question][1]
 
     def _is_legacy(self, name: str) -> bool:
         return self._balancers.versions[name] < protocol.HOLD_VERSION or not self._has_tag

@@ -1,6 +1,7 @@
 """``gossip deploy``: runs a command while the host's services are out of rotation.
 
-1. **Turn.** Wait until fewer than ``max_unavailable`` deploys are ahead (`gossip.drain.queue`).
+1. **Turn.** Wait until fewer than ``max_unavailable`` deploys are ahead (`gossip.drain.queue`). Until the
+   command starts, a failure, an operator, a later deploy or a stopped release can cancel the deploy.
 2. **Drain.** Wait until no load balancer has a request at the services.
 3. **Run** the command.
 4. **Check.** Wait until each service accepts connections or passes ``--check``. Then wait until every load
@@ -11,6 +12,7 @@ A failure before the command changes nothing, and ends the hold. After that, a s
 only if it is known to be healthy or untouched. The hold stays on the other services, in the phase ``failed``.
 """
 
+from collections.abc import Iterable
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -18,10 +20,10 @@ from msgspec.structs import replace
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
 from gossip.drain.host import PRESENT, AgentLostError, ClusterView, DeployHost, Interrupted
-from gossip.drain.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
+from gossip.drain.outcome import FAILURES, NOT_RUN, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.drain.protocol import HOLD_VERSION
 from gossip.drain.queue import Queue
-from gossip.drain.soak import Soak
+from gossip.drain.soak import MAX_EXTENSION, Soak
 from gossip.drain.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.targets import endpoints
 
@@ -36,6 +38,8 @@ RECHECK_TIME = 8.0
 UNDRAIN_TIME = 3.0
 """Seconds in which a systemd unit that the command has started may end a drain from before the deploy."""
 SOAK_INTERVAL = 0.5
+MAX_REASON = 80
+"""Characters of the reason that a failed hold keeps. All tags of a member share 512 bytes."""
 
 
 async def deploy(host: DeployHost, options: Options) -> DeployOutcome:
@@ -43,7 +47,7 @@ async def deploy(host: DeployHost, options: Options) -> DeployOutcome:
 
     Raises:
         AgentLostError: the agent did not respond at the start.
-        ConfigError: the host has no such service.
+        ConfigError: the host has no such service, or no room for the name of the release.
     """
     steps = await Steps.begin(host, options)
     await steps.wait_for_join()
@@ -77,17 +81,22 @@ class _Deploy:
 
     async def _take_out(self) -> Hold:
         steps = self._steps
-        queue = Queue(steps, await steps.own.view())
-        await steps.warn_without_balancers()
+        view = await steps.own.view()
         hold = await steps.new_hold(Kind.DEPLOY, Phase.CLAIMING)
+        queue = Queue(steps, hold, view)
+        steps.require_wanted = queue.require_wanted
+        self._host.log(f"start: deploying {_subject(hold, steps.targets)} on {view.me.name}")
+        await steps.warn_without_balancers()
         timeout = steps.options.drain_timeout
         while True:
             hold = await queue.wait(hold)
+            await steps.learn_check_headers()
             began = self._host.now()
             if (running := await steps.drain(hold, max(0.0, timeout))) is not None:
                 break
             timeout -= self._host.now() - began
-            hold = replace(hold.in_phase(Phase.WAITING), since=int(self._host.wall_time() * 1000))
+            since = max(hold.since, int(self._host.wall_time() * 1000))
+            hold = replace(hold.in_phase(Phase.WAITING), since=since)
             await steps.let_others_go_first(hold)
         versions = steps.balancers.versions
         if versions and not steps.confirmed_by and versions.keys() - steps.balancers.absent.keys():
@@ -95,7 +104,7 @@ class _Deploy:
             raise RolloutError(
                 Result.NOT_STARTED, f"no load balancer has a server for {hold.services}: {advice}"
             )
-        await steps.own.publish(running)
+        await steps.own.advance(running)
         await steps.confirm_running(running)
         return running
 
@@ -107,8 +116,10 @@ class _Deploy:
         failed = _failed_holds(view)
         self._untouched = {t for t in steps.targets if not any(hold.overlaps([t]) for hold in failed)}
         steps.enter("run", "starting the command")
-        self._has_started = True
-        host.start_command()
+        self._has_started = True  # before the start, because a signal may interrupt it
+        if failure := host.start_command():
+            self._has_started = False
+            raise RolloutError(Result.COMMAND_FAILED, failure, NOT_RUN)
         while (code := await host.wait_for_command(VIEW_INTERVAL)) is None:
             await self._note_replacements()
         steps.say(f"the command exited with {code}")
@@ -151,11 +162,12 @@ class _Deploy:
         while unready := [target for target in steps.targets if target not in self._healthy]:
             self._healthy.update(await steps.wait_for_ready(unready, deadline))
         failed = _failed_holds(await steps.own.view())
-        await steps.own.publish(hold.in_phase(Phase.CHECKING), replacing=failed, targets=steps.targets)
+        checking = hold.in_phase(Phase.CHECKING)
+        await steps.own.publish(checking, replacing=failed, targets=steps.targets, installed=steps.targets)
         held = await self._wait_for_nested_drains(hold, deadline)
-        notes = [f"{t.label} stays drained until '{each.end_command}'" for t, each in held.items()]
+        notes = [f"{t.text} stays drained until '{each.end_command}'" for t, each in held.items()]
         if targets := [target for target in steps.targets if target not in held]:
-            notes.insert(0, await self._confirm_use(targets, deadline))
+            notes.insert(0, await self._confirm_use(hold, targets, deadline))
         return "; ".join(notes)
 
     async def _wait_for_nested_drains(self, hold: Hold, deadline: float) -> dict[Target, Hold]:
@@ -175,7 +187,7 @@ class _Deploy:
             steps.say(reason, "waiting")
             await self._host.sleep(PROBE_INTERVAL)
 
-    async def _confirm_use(self, targets: list[Target], deadline: float) -> str:
+    async def _confirm_use(self, hold: Hold, targets: list[Target], deadline: float) -> str:
         steps = self._steps
         try:
             poll = await steps.wait_until_used(targets, deadline)
@@ -197,9 +209,9 @@ class _Deploy:
         if steps.options.soak:
             await self._soak(targets)
         if withheld := poll.having(Verdict.WITHHELD):
-            return f"{labels(targets)} deployed, but not in rotation everywhere ({reasons(withheld)})"
+            return f"{_subject(hold, targets)} deployed, but not in rotation everywhere ({reasons(withheld)})"
         where = f"at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "(not confirmed)"
-        return f"{labels(targets)} deployed and in rotation {where}"
+        return f"{_subject(hold, targets)} deployed and in rotation {where}"
 
     async def _passing(self, targets: list[Target]) -> set[Target]:
         """Return the `targets` that the load balancers use, when the health check of some target fails."""
@@ -213,22 +225,27 @@ class _Deploy:
     async def _soak(self, targets: list[Target]) -> None:
         steps, soak = self._steps, Soak()
         steps.enter("soak", f"comparing the 5xx rate with the other servers' for {steps.options.soak:g} s")
-        deadline = self._host.now() + steps.options.soak
+        ends = self._host.now() + steps.options.soak
         while True:
             poll = steps.poll(Question.USE, targets)
             await poll.ask(await steps.own.view())
             soak.add(poll.reports)
-            unhealthy = poll.having(Verdict.UNHEALTHY)
-            if why := soak.rejection() or (unhealthy and reasons(unhealthy)):
+            unhealthy, now = poll.having(Verdict.UNHEALTHY), self._host.now()
+            why = reasons(unhealthy) or soak.rejection(is_over=now >= ends)
+            if not why and now >= ends + MAX_EXTENSION:
+                why = soak.final_rejection()
+            if why:
                 self._healthy.clear()
                 raise RolloutError(Result.UNHEALTHY, f"the soak failed: {why}")
-            if self._host.now() >= deadline:
-                break
+            if now >= ends:
+                if now >= ends + MAX_EXTENSION or not soak.needs_more() or not poll.having(Verdict.YES):
+                    break
+                steps.say(f"too few responses so far: going on for up to {MAX_EXTENSION:g} s", "waiting")
             await self._host.sleep(SOAK_INTERVAL)
         for backend in soak.totals:
             steps.say(soak.describe(backend))
-        if not any(total.responses for total in soak.totals.values()):
-            steps.warn("the soak has shown nothing: no load balancer counted an HTTP response from this host")
+        for warning in soak.warnings():
+            steps.warn(warning)
 
     async def _drained_by_others(self) -> list[Target]:
         with suppress(AgentLostError, Interrupted):
@@ -240,15 +257,22 @@ class _Deploy:
         steps, hold = self._steps, self._steps.own.hold
         broken = list(steps.targets) if self._has_started else []
         with suppress(AgentLostError, Interrupted):  # the agent ends or fails an abandoned hold by itself
-            if hold is None or not self._has_started:
+            if hold is None:
+                return await self._drained_by_others()
+            failed = hold.failed(str(error)[:MAX_REASON])
+            if not self._has_started:
+                if error.result is Result.COMMAND_FAILED:
+                    await self._cancel_waiting_deploys(failed)
                 await steps.own.publish(None)
                 return await self._drained_by_others()
-            failed = hold.in_phase(Phase.FAILED)
             safe = await self._safe_targets(error)
             if safe and error.result is not Result.UNCONFIRMED:
                 await self._cancel_waiting_deploys(failed)
             earlier = [each for each in _failed_holds(await steps.own.view()) if each.id != hold.id]
-            await steps.own.publish(failed.without(safe), replacing=earlier, targets=steps.targets)
+            changed = [target for target in steps.targets if target not in safe or target in self._healthy]
+            await steps.own.publish(
+                failed.without(safe), replacing=earlier, targets=steps.targets, installed=changed
+            )
             held = await steps.held_by_others(safe)
             broken = [target for target in steps.targets if target not in safe or target in held]
         return broken
@@ -276,7 +300,7 @@ class _Deploy:
         if not self._has_started:
             return f"{error}. Nothing was changed."
         if not drained:
-            return f"{error}. The command has run; {labels(self._steps.targets)} announced again."
+            return f"{error}. The command has run, and nothing stays drained."
         hold = self._steps.own.hold
         if hold is not None and hold.keeps_serving:
             state = "is drained except where it is a backend's only server"
@@ -288,18 +312,23 @@ class _Deploy:
         )
 
 
+def _subject(hold: Hold, targets: Iterable[Target]) -> str:
+    """Return what a deploy installs, such as "shop" or "v42 of shop"."""
+    return f"{hold.release} of {labels(targets)}" if hold.release else labels(targets)
+
+
 def _failed_holds(view: ClusterView) -> list[Hold]:
     return [hold for hold in holds_in(view.me.tags) if hold.phase is Phase.FAILED]
 
 
 def _has_waiting_deploys(view: ClusterView, failed: Hold) -> bool:
-    """Return whether a deploy that may belong to one of the same backends has not started yet."""
+    """Return whether another host may have a waiting deploy that `failed` cancels."""
     services = {target.service for target in failed.targets}
     has_role = any(target.is_role for target in failed.targets)
     return any(
         has_role or any(target.is_role or target.service in services for target in hold.targets)
-        for member in (view.me, *view.others)
+        for member in view.others
         if member.status in PRESENT
         for hold in holds_in(member.tags)
-        if hold.phase in (Phase.WAITING, Phase.CLAIMING)
+        if hold.is_waiting and hold.release == failed.release
     )

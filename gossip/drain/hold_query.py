@@ -32,10 +32,11 @@ MAX_GONE_BALANCERS = 4
 class Question(StrEnum):
     """What the owner of a hold wants to know."""
 
-    SERVERS = "servers"  # in which backends are the targets?
+    SERVERS = "servers"  # in which backends are the targets, and how are they checked?
     TURN = "turn"  # may the deploy start?
     DRAIN = "drain"  # are the targets out of rotation, without requests in flight?
     USE = "use"  # are the targets in rotation, after a health check that began after this question?
+    CANCEL = "cancel"  # have the waiting deploys of the target's backend ended, on all hosts?
 
 
 class Verdict(StrEnum):
@@ -46,7 +47,7 @@ class Verdict(StrEnum):
     PENDING = "pending"  # it has yet to learn of the change, or to apply it
     # TURN
     QUEUED = "queued"  # other deploys go first
-    CANCELLED = "cancelled"  # another deploy of the backend has failed
+    CANCELLED = "cancelled"  # by a failure, by an operator, or because the release is stopped
     # DRAIN
     BUSY = "busy"  # no new requests arrive, but some are in flight
     NEEDED = "needed"  # a server stays in rotation until another server of its backend is healthy
@@ -69,8 +70,11 @@ class HoldRequest(Struct, frozen=True, omit_defaults=True):
     targets: tuple[Target, ...]
     tags: int | None = None  # the `tags_digest` of the member; None accepts any tags
     wait: float = 0.0  # seconds
-    # The holds that had already failed when the deploy started. They do not cancel it. None stands for all.
+    # The deploys that had already failed when this one started. None stands for all. A load balancer needs
+    # them only for failures that it has not witnessed.
     known_failures: tuple[str, ...] | None = ()
+    is_cancellable: bool = False  # whether the host understands `Verdict.CANCELLED` during its drain
+    force: bool = False  # whether the deploy may go on although its release is stopped
 
 
 class Counters(Struct, frozen=True, array_like=True):
@@ -88,12 +92,15 @@ class Report(Struct, frozen=True, omit_defaults=True):
     verdict: Verdict
     reason: str = ""
     backends: tuple[str, ...] = ()  # in which the targets have servers
-    requests: int = 0  # in flight, with `Verdict.BUSY`
+    requests: int = 0  # in flight
     ahead: int = 0  # deploys that must end before this one can start, with `Verdict.QUEUED`
     waiting: int = 0  # other deploys in these backends that have not started
     has_http_check: bool = False  # whether all the servers have an application-level health check
     counters: Mapping[str, Counters] = {}  # by backend, with `Question.USE`
     gone_balancers: tuple[str, ...] = ()  # have left or failed, perhaps before the member's agent started
+    noun: str = "request"  # what `requests` counts, in the singular
+    warning: str = ""  # for the operator
+    check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
 
 
 Message = TypeVar("Message", HoldRequest, Report)
@@ -116,8 +123,10 @@ def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
         return replace(message, gone_balancers=message.gone_balancers[:-1])
     if message.counters and message.backends:  # the counters name the same backends
         return replace(message, backends=())
-    if message.reason:
-        return replace(message, reason=message.reason[: len(message.reason) // 2])
+    if message.reason or message.warning:
+        return replace(message, reason=message.reason[: len(message.reason) // 2], warning="")
+    if message.check_headers:
+        return replace(message, check_headers=message.check_headers[:-1])
     return replace(message, backends=message.backends[:-1], counters=dict([*message.counters.items()][:-1]))
 
 

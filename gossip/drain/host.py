@@ -46,6 +46,13 @@ class ClusterView(NamedTuple):
     connection: int = 0  # changes whenever the connection to the agent was lost and is new
 
 
+class ProbeResult(NamedTuple):
+    """Whether a service is ready, as seen from its own host."""
+
+    problem: str = ""  # why it is not ready
+    warning: str = ""  # why its readiness is doubtful
+
+
 class DeployHost(Protocol):
     """The agent, the clock, the services and the command of one deploy. Times are in seconds."""
 
@@ -93,19 +100,20 @@ class DeployHost(Protocol):
         """
         ...
 
-    async def probe(self, endpoint: Endpoint, check: str) -> str:
-        """Return why `endpoint` is not ready, or "".
-
-        Request the path or URL `check`, or else only connect.
-        """
+    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+        """Request the path or URL `check` from `endpoint` with `headers`. If `check` is "", only connect."""
         ...
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return a value that changes when another socket listens at `endpoint`. None if that is unknown."""
         ...
 
-    def start_command(self) -> None:
-        """Start the deploy's command."""
+    def is_output_closed(self) -> bool:
+        """Return whether this process's output has lost its reader, as when an ssh connection has closed."""
+        ...
+
+    def start_command(self) -> str:
+        """Start the deploy's command. Return why that has failed, or ""."""
         ...
 
     async def wait_for_command(self, seconds: float) -> int | None:

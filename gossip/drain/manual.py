@@ -17,6 +17,9 @@ from gossip.drain.steps import Steps, reasons
 from gossip.drain.targets import all_targets
 from gossip.errors import ConfigError
 
+REPUBLISH_TIME = 0.5
+"""Seconds after which ``undrain --force`` checks that no deploy has published its hold again."""
+
 
 async def drain(host: DeployHost, options: Options) -> DeployOutcome:
     """Take the host's services out of rotation, and leave them out.
@@ -61,12 +64,14 @@ async def undrain(host: DeployHost, options: Options) -> DeployOutcome:
 
     Raises:
         AgentLostError: the agent did not respond at the start.
+        ConfigError: the host has no services.
     """
     steps = await Steps.begin(host, options)
     steps.enter("check")
     error = None
     try:
         await _choose_for_undrain(steps)
+        await steps.learn_check_headers()
         message = await _bring_back(steps)
     except FAILURES as failure:
         error = as_error(failure, Result.UNCONFIRMED)
@@ -82,20 +87,39 @@ async def undrain(host: DeployHost, options: Options) -> DeployOutcome:
 async def _choose_for_undrain(steps: Steps) -> None:
     """Set `steps.targets` to the services to undrain.
 
-    An unknown service is not an error. It may be a container that the agent will advertise once it is
-    healthy.
+    A named service that is unknown is not an error. It may be a container that the agent will advertise once
+    it is healthy.
     """
+    options, tags = steps.options, (await steps.own.view()).me.tags
+    own = all_targets(tags, options.role_tag)
+    held = [target for hold in holds_in(tags) for target in hold.targets]
+    if not (options.services or own or held):
+        raise ConfigError(
+            "this agent announces no service: run 'gossip undrain' on the drained host, "
+            "or end a 'gossip-lb drain' with 'gossip-lb undrain NAME'"
+        )
     try:
         await steps.choose()
     except ConfigError as error:
         steps.say(str(error).partition(". ")[0])
-        steps.targets = steps.options.services
-    if not steps.options.services:  # a held service may have been removed from the agent's configuration
-        tags = (await steps.own.view()).me.tags
-        own = all_targets(tags, steps.options.role_tag)
-        held = [target for hold in holds_in(tags) for target in hold.targets]
-        if stale := [target for target in held if Target(target.service) not in own]:
-            await _release(steps, stale)
+        steps.targets = options.services
+    # A held service may have been removed from the agent's configuration.
+    stale = [target for target in held if Target(target.service) not in own]
+    if stale and not options.services:
+        await _release(steps, stale)
+    if options.force:
+        await _end_waiting_deploys(steps)
+
+
+async def _end_waiting_deploys(steps: Steps) -> None:
+    """End the deploys that have no turn yet, before the end of another deploy can give them one."""
+    holds = holds_in((await steps.own.view()).me.tags)
+    waiting = {hold.id for hold in holds if hold.is_waiting and hold.overlaps(steps.targets)}
+    while remaining := [hold for hold in holds if hold.id in waiting and hold.phase is not Phase.RUNNING]:
+        targets = [target for hold in remaining for target in hold.targets]
+        await steps.own.publish(None, replacing=remaining, targets=targets)
+        await steps.host.sleep(REPUBLISH_TIME)  # a deploy may have been changing its phase at that moment
+        holds = holds_in((await steps.own.view()).me.tags)
 
 
 async def _bring_back(steps: Steps) -> str:
@@ -109,7 +133,7 @@ async def _bring_back(steps: Steps) -> str:
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]
     held = {target: hold for target in steps.targets for hold in holds if hold.overlaps([target])}
     notes = [
-        f"{t.label} stays drained by {hold.kind} {hold.id} ({hold.end_command})" for t, hold in held.items()
+        f"{t.text} stays drained by {hold.kind} {hold.id} ({hold.end_command})" for t, hold in held.items()
     ]
     # A drain or a failed deploy remains if it covers a whole service and the user named only one instance.
     if any(_may_end(hold, options) for hold in held.values()):
@@ -121,7 +145,7 @@ async def _bring_back(steps: Steps) -> str:
         if unused := poll.having(Verdict.WITHHELD) or ({} if steps.confirmed_by else poll.reports):
             where = f"announced, but not in rotation everywhere ({reasons(unused)})"
         notes.insert(0, f"{labels(targets)} {where}")
-    return "; ".join(notes) or "this agent announces no service"
+    return "; ".join(notes) or "nothing is drained"
 
 
 async def _release(steps: Steps, targets: list[Target]) -> None:

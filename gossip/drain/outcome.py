@@ -7,6 +7,8 @@ from msgspec import Struct
 from gossip.drain.holds import Target
 from gossip.drain.host import AgentLostError, Interrupted
 
+NOT_RUN = 127
+"""The exit code if the deploy's command cannot be started, as in a shell."""
 NOT_CONFIRMED = 124
 """The exit code if the load balancers did not confirm what the command needs. timeout(1) uses the same."""
 
@@ -20,10 +22,12 @@ class Options(Struct, frozen=True, kw_only=True):
     turn_timeout: float = 1800.0
     drain_timeout: float = 60.0
     up_timeout: float = 120.0
-    check: str = ""  # a path or URL that must respond with 2xx or 3xx before a service gets traffic
+    check: tuple[
+        str, ...
+    ] = ()  # paths or URLs that must respond with 2xx or 3xx before a service gets traffic
     soak: float = 0.0
     require_all_balancers: bool = False
-    force: bool = False  # whether ``gossip undrain`` also ends the hold of a running deploy
+    force: bool = False  # a deploy ignores that its release is stopped; an undrain also ends running deploys
     keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
 
 
@@ -32,7 +36,7 @@ class Result(StrEnum):
 
     OK = "ok"
     NOT_STARTED = "not-started"  # there was no turn, or a load balancer did not confirm the drain
-    CANCELLED = "cancelled"  # another deploy has failed, or an operator has ended the hold
+    CANCELLED = "cancelled"  # by a failure, an operator or a later deploy, or the release is stopped
     COMMAND_FAILED = "command-failed"
     UNHEALTHY = "unhealthy"  # a service fails its check, its health check or its soak
     UNCONFIRMED = "unconfirmed"  # a load balancer did not confirm that it uses the services again

@@ -2,15 +2,21 @@
 
 from collections.abc import Iterable, Mapping
 
-from gossip.drain.holds import Hold, Phase, Target, holds_in, with_holds
+from msgspec.structs import replace
+
+from gossip.drain.holds import REASON, Hold, Phase, Target, holds_in, with_holds
 from gossip.drain.host import AgentLostError, ClusterView, DeployHost
+from gossip.drain.outcome import Result, RolloutError
 from gossip.drain.protocol import out_name
+from gossip.drain.releases import with_release
 from gossip.errors import LocalProtocolError
 from gossip.serf.tags import encode_tags
 
 RECONNECT_TIME = 30.0
 """Seconds to wait for an agent that does not respond. A package upgrade restarts the agent."""
 RECONNECT_INTERVAL = 0.1
+LONGEST_CLAIM = 9999
+"""The highest claim number for which a hold reserves room."""
 
 
 class OwnHold:
@@ -48,24 +54,46 @@ class OwnHold:
                 self._connection = view.connection
                 return view
 
-    def was_ended(self, view: ClusterView) -> bool:
-        """Return whether an operator has removed the hold with ``gossip undrain --force``."""
-        return self.hold is not None and self.has_tag and self.hold.tag not in view.me.tags
+    def require_hold(self, view: ClusterView) -> None:
+        """Raise `RolloutError` if an operator has removed the hold with ``gossip undrain --force``."""
+        if self.hold is not None and self.has_tag and self.hold.tag not in view.me.tags:
+            raise RolloutError(Result.CANCELLED, "cancelled by an operator with 'gossip undrain'")
+
+    async def advance(self, hold: Hold) -> None:
+        """Publish a phase before the command. Unlike `publish`, this never restores a hold that was ended."""
+        self.require_hold(await self.view())
+        if hold != self.hold:
+            await self.publish(hold)
 
     async def publish(
-        self, hold: Hold | None, *, replacing: Iterable[Hold] = (), targets: Iterable[Target] = ()
+        self,
+        hold: Hold | None,
+        *,
+        replacing: Iterable[Hold] = (),
+        targets: Iterable[Target] = (),
+        installed: Iterable[Target] = (),
     ) -> None:
-        """Replace the hold with `hold`, and remove `targets` from the holds in `replacing`, in one step.
+        """Replace the hold with `hold`, in one step with the other changes.
+
+        Args:
+            hold: the new hold, or None to end it.
+            replacing: other holds, from which `targets` are removed.
+            targets: see `replacing`.
+            installed: the services that now run the release of this command's hold.
 
         Raises:
             AgentLostError: the agent does not accept the change for `RECONNECT_TIME`.
         """
-        released = tuple(targets)
+        released, changed = tuple(targets), tuple(installed)
         narrowed = [(each, each.without(released)) for each in replacing]
         deadline = self._host.now() + RECONNECT_TIME
         while True:
             tags = (await self.view()).me.tags
             wanted = self._tags_with(tags, hold, narrowed)
+            for failed in (each for each, _ in narrowed if each.phase is Phase.FAILED):
+                wanted = with_release(wanted, filter(failed.includes, released), failed.release)
+            if self.hold is not None:
+                wanted = with_release(wanted, changed, self.hold.release)
             for tag in (target.tag for target in released if not target.endpoint):
                 if out_name(tag) in wanted:  # an earlier version may have drained it, without a hold
                     wanted.setdefault(tag, wanted.pop(out_name(tag)))
@@ -95,6 +123,8 @@ class OwnHold:
         return wanted
 
     async def _change(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> None:
+        if not _fits(wanted):
+            wanted = _without_reasons(wanted)
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
         deleted = [tag for tag in tags if tag not in wanted]
         if changed or deleted:
@@ -105,10 +135,21 @@ class OwnHold:
 
 
 def has_room(tags: Mapping[str, str], hold: Hold) -> bool:
-    """Return whether `hold` fits next to `tags` in all of its phases."""
-    longest = hold.in_phase(Phase.DRAINING)
+    """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
+    longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
+    needed = _without_reasons(with_holds(tags, [*holds_in(tags), longest]))
+    return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
+
+
+def _without_reasons(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return `tags` without the reasons of failed deploys, which give way to anything else."""
+    reasons = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(REASON)}
+    return {tag: value for tag, value in tags.items() if tag not in reasons}
+
+
+def _fits(tags: Mapping[str, str]) -> bool:
     try:
-        encode_tags(with_holds(tags, [*holds_in(tags), longest]) | {hold.tag: f"{longest.value}!000"})
+        encode_tags(tags)
     except LocalProtocolError:
         return False
     return True

@@ -6,6 +6,7 @@ A load balancer is a member with the tag ``lb_drain``. The tag's value is the ve
    leaves, with an empty payload.
 2. `USE` asks whether the load balancer uses the servers again.
 3. The query in `gossip.drain.hold_query` replaces both for deploys, and adds turns and fresh health checks.
+4. The same query stops bad releases, cancels deploys, and describes the health check's request.
 
 Every version answers the queries of the earlier versions. In a deploy, the payload of `DRAIN` and `USE` has
 the names of the services, or `ALL`.
@@ -17,9 +18,9 @@ from collections.abc import Mapping
 from gossip.serf.tags import SERVICE
 
 TAG = "lb_drain"
-USE_VERSION, HOLD_VERSION = 2, 3
-"""The first versions that answer `USE` and the hold query."""
-VERSION = str(HOLD_VERSION)
+USE_VERSION, HOLD_VERSION, RELEASE_VERSION = 2, 3, 4
+"""The first versions that answer `USE`, that answer the hold query, and that know releases."""
+VERSION = str(RELEASE_VERSION)
 """The value of `TAG` for a load balancer of this release."""
 ROLE, BALANCER = "role", "lb"
 SCRIPT_TIME = 3.0

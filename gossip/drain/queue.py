@@ -1,6 +1,12 @@
-"""Waits for a deploy's turn: the host's side of the protocol in `gossip.drain.turns`."""
+"""Waits for a deploy's turn: the host's side of the protocol in `gossip.drain.turns`.
+
+The load balancers decide the order among hosts, and what is cancelled. The deploys of one host run one at a
+time, in the order of their start, and a later deploy of another release replaces those that still wait.
+"""
 
 from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from gossip.drain.hold_query import MAX_KNOWN_FAILURES, Question, Verdict
 from gossip.drain.holds import Hold, Phase, holds_in
@@ -16,30 +22,48 @@ ASK_INTERVAL = 4.0
 
 
 class Queue:
-    """One deploy's place in the queues of its backends, and among the other deploys of its own host."""
+    """One deploy's position in the queues of its backends, and among the other deploys of its own host."""
 
-    def __init__(self, steps: Steps, view: ClusterView) -> None:
-        """Note the failures in `view`. They happened before this deploy started, and do not cancel it."""
+    def __init__(self, steps: Steps, hold: Hold, view: ClusterView) -> None:
+        """Take the new `hold`, which is not published yet, and note the deploys that began before it."""
         self._steps = steps
         self._deadline = steps.host.now() + steps.options.turn_timeout
-        failed = tuple(
+        self._since = hold.since
+        self._earlier = {hold.id for hold in holds_in(view.me.tags)}
+        failed = [
             hold.id
-            for member in (view.me, *view.others)
+            for member in view.others
             for hold in holds_in(member.tags)
             if hold.phase is Phase.FAILED or member.status not in PRESENT
-        )
-        self._known_failures = failed if len(failed) <= MAX_KNOWN_FAILURES else None
+        ]
+        known = (*sorted(self._earlier), *failed)
+        self._known_failures = known if len(known) <= MAX_KNOWN_FAILURES else None
+
+    def require_wanted(self, view: ClusterView) -> None:
+        """Raise `RolloutError` if the deploy was ended, has lost its operator, or has been replaced."""
+        steps, own = self._steps, self._steps.own.hold
+        steps.own.require_hold(view)
+        if steps.host.is_output_closed():
+            raise RolloutError(Result.CANCELLED, "cancelled, because its output has been closed")
+        for other in holds_in(view.me.tags):
+            if own is not None and other.id not in self._earlier and _replaces(other, own, self._since):
+                reason = f"cancelled, because a later deploy of {other.release} on this host replaces it"
+                raise RolloutError(Result.CANCELLED, reason)
 
     async def wait(self, hold: Hold) -> Hold:
         """Publish `hold`, which must be claiming or waiting, and return it once its claim is confirmed."""
         steps = self._steps
         steps.enter("turn")
         while True:
-            await steps.own.publish(hold)
+            await steps.own.advance(hold)
             view = await steps.held_view()
-            verdict, ahead = self._turn_on_this_host(hold, view)
-            if verdict is Turn.FREE:
-                verdict, ahead = await self._turn_in_cluster(hold)
+            others = [each for each in holds_in(view.me.tags) if each.overlaps(hold.targets)]
+            # An earlier deploy that lets other hosts go first goes to the end of the queue. So must this.
+            since = max((each.since + 1 for each in others if self._follows(each)), default=0)
+            if since > hold.since:
+                hold = replace(hold, since=since)
+                continue
+            verdict, ahead = await self._turn(hold, others)
             if verdict is Turn.FREE and hold.phase is Phase.CLAIMING:
                 return hold
             if steps.host.now() >= self._deadline:
@@ -48,58 +72,58 @@ class Queue:
             if verdict is Turn.FREE:
                 hold = hold.in_phase(Phase.CLAIMING)
             elif verdict is Turn.TAKEN:
-                await steps.own.publish(hold := hold.in_phase(Phase.WAITING))
+                await steps.own.advance(hold := hold.in_phase(Phase.WAITING))
                 await self._wait_for_progress(view, ahead)
             else:
                 await steps.host.sleep(VIEW_INTERVAL)
 
-    def _turn_on_this_host(self, hold: Hold, view: ClusterView) -> tuple[Turn, int]:
-        """Return the turn among this host's deploys of the same service, and how many must end first."""
-        others = [each for each in holds_in(view.me.tags) if each.overlaps(hold.targets)]
-        failed = [each for each in others if each.phase is Phase.FAILED]
-        if self._known_failures is not None and any(each.id not in self._known_failures for each in failed):
-            raise RolloutError(Result.CANCELLED, "cancelled, because another deploy on this host has failed")
-        verdict, ahead = turn(Deploy("", hold), [Deploy("", each) for each in others], limit=1)
-        if verdict is Turn.TAKEN:
-            self._steps.say(f"waiting for deploy {ahead[0].hold.id} of {ahead[0].hold.services}", "this host")
-        return verdict, len(ahead)
+    def _follows(self, other: Hold) -> bool:
+        return other.id in self._earlier and other.is_in_progress
 
-    async def _turn_in_cluster(self, hold: Hold) -> tuple[Turn, int]:
-        """Return the turn according to the load balancers, and how many deploys must end first."""
+    async def _turn(self, hold: Hold, on_this_host: list[Hold]) -> tuple[Turn, int]:
+        """Return the turn, and how many deploys must end first."""
         steps = self._steps
         poll = steps.poll(Question.TURN, hold.targets, self._known_failures)
+        verdict, ahead = turn(Deploy("", hold), [Deploy("", each) for each in on_this_host], limit=1)
+        if verdict is Turn.TAKEN:
+            steps.say(f"waiting for deploy {ahead[0].hold.id} of {ahead[0].hold.services}", "this host")
+            await steps.ask_to_start(poll)  # only to learn of a cancellation
+        if verdict is not Turn.FREE:
+            return verdict, len(ahead)
         deadline = steps.host.now() + steps.options.drain_timeout
         while True:
-            await poll.ask(await steps.held_view())
-            for report in poll.having(Verdict.CANCELLED).values():
-                raise RolloutError(Result.CANCELLED, f"cancelled, because {report.reason}")
+            await steps.ask_to_start(poll)
             if queued := list(poll.having(Verdict.QUEUED).values()):
                 steps.say(queued[0].reason, "waiting")
                 return Turn.TAKEN, max(report.ahead for report in queued)
             if not poll.pending:
                 steps.require_balancers(poll, Result.NOT_STARTED)
+                if hold.phase is Phase.CLAIMING:
+                    steps.log_warnings(poll)
                 return Turn.FREE, 0
             steps.say(reasons(poll.pending), "waiting")
             if steps.host.now() >= deadline:
-                raise RolloutError(
-                    Result.NOT_STARTED, f"the turn was not confirmed ({reasons(poll.pending)})"
-                )
+                reason = f"the turn was not confirmed ({reasons(poll.pending)})"
+                raise RolloutError(Result.NOT_STARTED, reason)
 
     async def _wait_for_progress(self, before: ClusterView, count: int) -> None:
         """Wait until `count` deploys have ended or one has failed, but no longer than `ASK_INTERVAL`."""
-        host, running = self._steps.host, set(_ids(before, is_failed=False))
+        host, running = self._steps.host, {hold.id for hold in _holds(before) if hold.is_in_progress}
         deadline = min(self._deadline, host.now() + ASK_INTERVAL)
         while host.now() < deadline:
             await host.sleep(VIEW_INTERVAL)
-            view = await self._steps.held_view()
-            ended = running - set(_ids(view, is_failed=False))
-            if len(ended) >= count or not ended.isdisjoint(_ids(view, is_failed=True)):
+            holds = [hold for hold in _holds(await self._steps.held_view()) if hold.id in running]
+            has_failure = any(hold.phase is Phase.FAILED for hold in holds)
+            if has_failure or len(running) - len(holds) >= count:
                 return
 
 
-def _ids(view: ClusterView, *, is_failed: bool) -> Iterator[str]:
-    """Yield the IDs of all deploys in the cluster that have failed, or else of those that are in progress."""
+def _replaces(other: Hold, own: Hold, since: int) -> bool:
+    """Return whether `other`, a hold of the same host, replaces the deploy `own`, which began at `since`."""
+    is_later = other.is_in_progress and (other.since, other.id) > (since, own.id)
+    return is_later and other.release not in ("", own.release) and all(map(other.includes, own.targets))
+
+
+def _holds(view: ClusterView) -> Iterator[Hold]:
     for member in (view.me, *view.others):
-        for hold in holds_in(member.tags):
-            if hold.phase is Phase.FAILED if is_failed else hold.is_in_progress:
-                yield hold.id
+        yield from holds_in(member.tags)

@@ -1,17 +1,18 @@
 """The steps that ``gossip deploy``, ``drain`` and ``undrain`` share: drain, probe and confirm use."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from gossip.drain.balancers import RETURN_TIME, Balancers, Poll, script_balancers
+from gossip.drain.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
 from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
 from gossip.drain.host import ClusterView, DeployHost
 from gossip.drain.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.drain.own_hold import OwnHold, has_room
-from gossip.drain.protocol import HOLD_VERSION, SCRIPT_TIME, USE_VERSION
+from gossip.drain.protocol import HOLD_VERSION, RELEASE_VERSION, SCRIPT_TIME, USE_VERSION
 from gossip.drain.targets import choose_targets, endpoints, no_such_service
+from gossip.errors import ConfigError
 
 YIELD_AFTER = 3.0
 """Seconds for which a host may block others while its own server cannot be spared."""
@@ -40,6 +41,9 @@ class Steps:
         self.balancers = balancers
         self.targets: tuple[Target, ...] = ()
         self.confirmed_by: tuple[str, ...] = ()
+        # Raises `RolloutError` if the command is no longer wanted. It is called until the drain is confirmed.
+        self.require_wanted: Callable[[ClusterView], None] = own.require_hold
+        self._check_headers: dict[Target, dict[str, str]] = {}
         self._warnings: list[str] = []
         self._phase, self._phase_began = "", host.now()
         self._durations: dict[str, float] = {}
@@ -50,7 +54,7 @@ class Steps:
         """Find the load balancers. Raises `AgentLostError` at once if the agent does not respond."""
         own = OwnHold(host)
         view = await own.view(timeout=0.0)
-        return cls(host, options, own, Balancers(host, view, await host.recently_gone(RETURN_TIME)))
+        return cls(host, options, own, Balancers(host, view, await host.recently_gone(ABSENT_AFTER)))
 
     # --- output
 
@@ -109,22 +113,41 @@ class Steps:
         chosen = choose_targets(me.tags, me.host, self.options.services, self.options.role_tag)
         self.targets = tuple(dict.fromkeys(chosen.values()))
         if aliases := [named for named, target in chosen.items() if named != target]:
-            poll = self.poll(Question.SERVERS, [target for target in self.targets if target.is_role])
-            deadline = self.host.now() + RETURN_TIME
-            while poll.pending and self.host.now() < deadline:
-                await poll.ask(await self.own.view())
+            poll = await self._ask_about([target for target in self.targets if target.is_role])
             backends = {backend for report in poll.reports.values() for backend in report.backends}
             if unknown := [named for named in aliases if named.service not in backends]:
                 raise no_such_service(unknown[0], sorted(backends))
 
+    async def _ask_about(self, targets: Iterable[Target]) -> Poll:
+        """Return what the load balancers know about the servers of `targets`, after a limited wait."""
+        poll, deadline = self.poll(Question.SERVERS, targets), self.host.now() + ABSENT_AFTER
+        while poll.pending and self.host.now() < deadline:
+            await poll.ask(await self.own.view())
+        return poll
+
     async def new_hold(self, kind: Kind, phase: Phase) -> Hold:
-        """Return a hold for `targets`. Widen them to whole services if instances cannot be drained."""
-        since = int(self.host.wall_time() * 1000)
-        hold = Hold(self.options.id, kind, phase, since, self.targets)
-        self.own.has_tag = has_room((await self.own.view()).me.tags, hold)
+        """Return a hold for `targets`. Widen them to whole services if instances cannot be drained.
+
+        Raises:
+            ConfigError: the agent's tags have no room for the name of the release.
+        """
+        tags = (await self.own.view()).me.tags
+        # The deploys of one host keep their order even if its clock is set back.
+        earlier = [each.since + 1 for each in holds_in(tags) if each.is_in_progress]
+        hold = Hold(
+            self.options.id, kind, phase, max([int(self.host.wall_time() * 1000), *earlier]), self.targets
+        )
+        self.own.has_tag = has_room(tags, hold)
+        if hold.release and not self.own.has_tag:
+            raise ConfigError(
+                f"this agent's tags have no room for the release {hold.release}: "
+                "use a shorter name, name fewer services with --service, or remove some tags"
+            )
         if not self.own.has_tag:
-            self.warn("this agent's tags have no room for a hold: no turn is taken, and status shows nothing")
-        outdated = [name for name, version in self.balancers.versions.items() if version < HOLD_VERSION]
+            self.warn(f"this agent's tags have no room for the {kind}: it takes no turn, and status omits it")
+        if hold.release and (names := self.balancers.older_than(RELEASE_VERSION)):
+            self.warn(f"{', '.join(names)}: an earlier version, which does not stop a bad release")
+        outdated = self.balancers.older_than(HOLD_VERSION)
         if outdated and kind is Kind.DEPLOY:
             self.warn(f"{', '.join(outdated)}: an earlier version, which confirms no turn and no fresh check")
         if (outdated or not self.own.has_tag) and any(target.endpoint for target in self.targets):
@@ -137,13 +160,20 @@ class Steps:
     ) -> Poll:
         """Return a poll of all load balancers about `targets`."""
         request = HoldRequest(question, self.options.id, tuple(targets), known_failures=known_failures)
+        request = replace(request, is_cancellable=True, force=self.options.force)
         return Poll(self.host, self.balancers, request, has_tag=self.own.has_tag)
 
     async def held_view(self) -> ClusterView:
-        """Return the members, unless an operator has ended the hold."""
+        """Return the members, unless the command is no longer wanted."""
         view = await self.own.view()
-        if self.own.was_ended(view):
-            raise RolloutError(Result.CANCELLED, "an operator has ended the hold with 'gossip undrain'")
+        self.require_wanted(view)
+        return view
+
+    async def ask_to_start(self, poll: Poll) -> ClusterView:
+        """Send one round of `poll`, and return the members. Raise `RolloutError` on a cancellation."""
+        await poll.ask(view := await self.held_view())
+        for report in poll.having(Verdict.CANCELLED).values():
+            raise RolloutError(Result.CANCELLED, f"cancelled, because {report.reason}")
         return view
 
     async def drain(self, hold: Hold, timeout: float) -> Hold | None:  # noqa: ASYNC109 - no event loop
@@ -154,30 +184,35 @@ class Steps:
         """
         self.enter("drain", f"taking {hold.services} out of rotation")
         deadline, needed_since = self.host.now() + timeout, None
-        await self.own.publish(hold.in_phase(Phase.DRAINING))
+        await self.own.advance(hold.in_phase(Phase.DRAINING))
         poll = self.poll(Question.DRAIN, hold.targets)
         while True:
-            await poll.ask(view := await self.held_view())
+            view = await self.ask_to_start(poll)
             self.log_reports(poll, "drained")
             if not poll.pending or self.host.now() >= deadline:
                 break
             needed = poll.having(Verdict.NEEDED)
             needed_since = (needed_since or self.host.now()) if needed else None
-            if needed_since is not None and needed_since + YIELD_AFTER <= self.host.now():
-                # Load balancers of version 2 can each have released a different host.
-                is_crossed = poll.having(Verdict.YES) and min(self.balancers.versions.values()) < HOLD_VERSION
-                if is_crossed or (hold.kind is Kind.DEPLOY and any(r.waiting for r in needed.values())):
-                    return None
+            is_overdue = needed_since is not None and needed_since + YIELD_AFTER <= self.host.now()
+            if is_overdue and self._blocks_others(hold, poll):
+                return None
         self._require_drained(poll, timeout)
         for name, report in poll.having(Verdict.BUSY).items():
             self.warn(f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer")
         await self._wait_for_scripts(script_balancers(view))
         return replace(hold.in_phase(Phase.RUNNING), keeps_serving=bool(poll.having(Verdict.ONLY)))
 
+    def _blocks_others(self, hold: Hold, poll: Poll) -> bool:
+        """Return whether other hosts wait for this host, whose server cannot be spared."""
+        # Load balancers of version 2 can each have released a different host.
+        if poll.having(Verdict.YES) and self.balancers.older_than(HOLD_VERSION):
+            return True
+        return hold.kind is Kind.DEPLOY and any(each.waiting for each in poll.having(Verdict.NEEDED).values())
+
     async def let_others_go_first(self, hold: Hold | None) -> None:
         """Put the targets back into rotation for a random time, by publishing `hold`."""
         self.say("this host cannot be spared now: letting other hosts go first")
-        await self.own.publish(hold)
+        await (self.own.publish(None) if hold is None else self.own.advance(hold))
         await self.host.sleep(MIN_YIELD + (MAX_YIELD - MIN_YIELD) * self.host.random())
 
     async def confirm_running(self, hold: Hold) -> None:
@@ -189,13 +224,13 @@ class Steps:
             if version < HOLD_VERSION or not self.own.has_tag
         }
         tolerated = (Verdict.BUSY, Verdict.NEEDED) if hold.keeps_serving else (Verdict.BUSY,)
-        deadline = self.host.now() + max(self.options.drain_timeout, RETURN_TIME)
+        deadline = self.host.now() + max(self.options.drain_timeout, ABSENT_AFTER)
         while poll.pending.keys() - poll.having(*tolerated).keys():
             if self.host.now() >= deadline:
                 raise RolloutError(
                     Result.NOT_STARTED, f"the drain was not confirmed ({reasons(poll.pending)})"
                 )
-            await poll.ask(await self.held_view())
+            await self.ask_to_start(poll)
         self._require_present(poll, Result.NOT_STARTED)
 
     def _require_drained(self, poll: Poll, timeout: float) -> None:
@@ -222,12 +257,12 @@ class Steps:
     async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, str]:
         """Wait until at least one of `targets` is ready, and return why each of the others is not."""
         while True:
-            me = (await self.own.view(max(RETURN_TIME, deadline - self.host.now()))).me
+            me = (await self.own.view(max(ABSENT_AFTER, deadline - self.host.now()))).me
             problems = {t: why for t in targets if (why := await self._problem(t, me.tags, me.host))}
             if len(problems) < len(targets) or not targets or self.host.now() >= deadline:
                 return problems
             for target, why in problems.items():
-                self.say(f"waiting: {why}", target.label)
+                self.say(f"waiting: {why}", target.text)
             await self.host.sleep(PROBE_INTERVAL)
 
     async def wait_for_ready(self, targets: Sequence[Target], deadline: float) -> list[Target]:
@@ -236,22 +271,34 @@ class Steps:
         if ready := [target for target in targets if target not in problems]:
             return ready
         target, why = next(iter(problems.items()))
-        raise RolloutError(Result.UNHEALTHY, f"{target.label}: {why} after {self.options.up_timeout:g} s")
+        raise RolloutError(Result.UNHEALTHY, f"{target.text}: {why} after {self.options.up_timeout:g} s")
 
     async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
         found = endpoints(tags, host, [target])
         if not found and not (target.is_role and target.tag in advertised(tags)):
             return NOT_ANNOUNCED
         for endpoint in found:
-            if why := await self.host.probe(endpoint, self.options.check):
-                return why
+            for check in self.options.check or ("",):
+                result = await self.host.probe(endpoint, check, self._check_headers.get(target, {}))
+                if result.problem:
+                    return result.problem
+                if result.warning:
+                    self.warn(result.warning)
         return ""
+
+    async def learn_check_headers(self) -> None:
+        """Ask for the headers of each target's health check, so that ``--check`` sends the same request."""
+        for target in self.targets if self.options.check else ():
+            reports = (await self._ask_about([target])).having(Verdict.YES).values()
+            self._check_headers[target] = dict(
+                next((r.check_headers for r in reports if r.check_headers), ())
+            )
 
     async def wait_until_used(self, targets: Sequence[Target], deadline: float) -> Poll:
         """Wait until every load balancer sends requests to `targets`, after a fresh health check."""
         poll = self.poll(Question.USE, targets)
         while True:
-            await poll.ask(view := await self.own.view(max(RETURN_TIME, deadline - self.host.now())))
+            await poll.ask(view := await self.own.view(max(ABSENT_AFTER, deadline - self.host.now())))
             self.log_reports(poll, "in rotation")
             if not poll.pending or self.host.now() >= deadline:
                 break
@@ -260,7 +307,7 @@ class Steps:
             waited = f"{self.options.up_timeout:g} s (--up-timeout)"
             raise RolloutError(result, f"not in full use after {waited} ({reasons(poll.pending)})")
         self.require_balancers(poll, Result.UNCONFIRMED)
-        oldest = [name for name, version in self.balancers.versions.items() if version < USE_VERSION]
+        oldest = self.balancers.older_than(USE_VERSION)
         await self._wait_for_scripts([*script_balancers(view), *oldest])
         return poll
 
@@ -284,6 +331,7 @@ class Steps:
 
     def log_reports(self, poll: Poll, success: str) -> None:
         """Log what each load balancer has reported, or that it has not."""
+        self.log_warnings(poll)
         for name, report in sorted({**poll.reports, **poll.pending}.items()):
             if report is not None and report.verdict is Verdict.ONLY:
                 self.warn(
@@ -293,6 +341,12 @@ class Steps:
                 self.say(f"{success} ({report.reason})" if report.reason else success, name)
             else:
                 self.say(("waiting: " if name in poll.pending else "") + _describe(report), name)
+
+    def log_warnings(self, poll: Poll) -> None:
+        """Log the warnings of the load balancers that have agreed."""
+        for name, report in poll.having(Verdict.YES).items():
+            if report.warning:
+                self.warn(f"{name}: {report.warning}")
 
     async def _wait_for_scripts(self, names: Sequence[str]) -> None:
         if names:
@@ -314,4 +368,6 @@ def _describe(report: Report | None) -> str:
 
 
 def _requests(report: Report) -> str:
-    return "1 request" if report.requests == 1 else f"{report.requests or 'some'} requests"
+    if report.requests == 1:
+        return f"1 {report.noun}"
+    return f"{report.requests or 'some'} {report.noun.replace(' or ', 's or ')}s"

@@ -4,7 +4,8 @@ A `HoldInquiry` lasts over all the queries that ask one question for one hold, b
 establish: that no request is left, and that a health check has run since the question was first asked.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,15 +22,18 @@ from gossip.drain.hold_query import (
 )
 from gossip.drain.holds import Phase, Target, holds_in
 from gossip.drain.targets import all_targets
-from lb.drain.leave_progress import IDLE_POLLS, RELEASE_TIME, StickyClients
-from lb.drain.turn_report import deploys_in, turn_report
+from gossip.serf.members import SerfMember
+from lb.drain.backend_hosts import Snapshot
+from lb.drain.drain_progress import DrainProgress
+from lb.drain.leaves import RELEASE_TIME
+from lb.drain.seen_deploys import SeenDeploy, SeenDeploys
+from lb.drain.turn_report import cancel_report, rejection, turn_report
 from lb.policy.health import Health
 from lb.policy.holds import covers
 from lb.policy.observations import fact_of
 from lb.policy.plan import (
     NO_BACKEND,
     NOT_CONFIGURED,
-    MemberFact,
     Registration,
     Server,
     as_if_undrained,
@@ -37,11 +41,14 @@ from lb.policy.plan import (
 )
 from lb.policy.reconciler import Reconciler
 from lb.policy.rules import DrainReason
-from lb.policy.usage import ServerUsage, Traffic, Usage
+from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
 
-TOO_FEW = "the backend would have fewer healthy servers than min_servers"
 CHECK_MARGIN = 1.1
 """A factor on the check interval, for a load balancer that spreads its checks or starts one late."""
+SLOW_START_STEP = 25
+"""Percent of a slow start that are reported as one step, so that the deploy logs few lines."""
+_USE_VERDICTS = (Verdict.UNHEALTHY, Verdict.PENDING, Verdict.WITHHELD, Verdict.YES)
+"""The verdicts about single servers. The first one that any server has is reported."""
 
 
 class FreshCheck:
@@ -51,177 +58,206 @@ class FreshCheck:
         self._idle_at: float | None = None  # when no check was in progress; every later check is fresh
         self._is_fresh = False
 
-    def has_passed(self, server: ServerUsage, now: float) -> bool:
+    def has_passed(self, server: ServerView, now: float) -> bool:
         """Take one poll of the server."""
         if server.health.is_down and server.traffic is Traffic.DOWN:
             self._is_fresh = True  # only a later check can bring it UP
         elif server.traffic is Traffic.MAINTENANCE:
             self._idle_at, self._is_fresh = None, False  # it is not being checked
-        elif not server.is_checking:
+        elif not server.check.is_running:
             self._idle_at = now if self._idle_at is None else self._idle_at
             self._is_fresh |= now >= self._idle_at + server.check_interval * CHECK_MARGIN
-        return self._is_fresh and server.health.is_up and not server.is_failing
+        is_passing = server.check.state is CheckState.PASSED and not server.check.is_changing
+        return self._is_fresh and server.health.is_up and is_passing
+
+
+class ResponseCounts:
+    """Counts the responses of a deploy's servers and of their peers in one backend, from the first poll on."""
+
+    def __init__(self) -> None:
+        self._own = self._peers = Responses()
+        self._totals: dict[ServerName, Responses] = {}  # at the previous poll
+
+    def count(self, backend: str, own: Collection[ServerName], snapshot: Snapshot) -> Counters:
+        """Take one poll. A server is a peer only while no deploy or drain is working on it."""
+        hosts = snapshot.backend(backend).hosts.values()
+        changing = {host.name for host in hosts if not all(hold.is_waiting for hold in host.holds)}
+        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in changing}
+        names = (name for name in snapshot.servers or () if name.backend == backend)
+        counted = (name for name in names if name in own or name not in excluded)
+        before, self._totals = self._totals, {name: snapshot.error_rates.total(name) for name in counted}
+        for name, total in self._totals.items():
+            increase = total - before.get(name, total)
+            if increase.total < 0:  # the server was removed and added again
+                continue
+            if name in own:
+                self._own += increase
+            else:
+                self._peers += increase
+        return Counters(self._own.total, self._own.errors, self._peers.total, self._peers.errors)
+
+
+class _Subject(NamedTuple):
+    """What the targets of a request are at this load balancer."""
+
+    registrations: Sequence[Registration]
+    servers: Sequence[Server]  # includes those that the member no longer advertises: they may have requests
+    backends: Sequence[str]
+    rejections: str
+
+
+def _subject(member: SerfMember, targets: Sequence[Target], decisions: Reconciler) -> _Subject:
+    config, tags = decisions.config, member.tags
+    registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), config)
+    registrations = [each for each in registrations if covers(targets, each, tags, config)]
+    own = (each for each in decisions.plan.servers if each.member == member.name)
+    servers = [each for each in own if covers(targets, each, tags, config)]
+    backends = {each.backend for each in registrations} | {each.backend for each in servers}
+    rejected = "; ".join(str(each) for each in rejections if each.reason not in (NO_BACKEND, NOT_CONFIGURED))
+    if not rejected:  # a service without containers has no server for now
+        backends |= {target.service for target in targets if target.service in config.backends}
+    return _Subject(registrations, servers, sorted(backends), rejected)
 
 
 class HoldInquiry:
     """One question of one member. If `is_legacy`, it came as `protocol.USE`, which promises less."""
 
-    def __init__(self, member: str, *, is_legacy: bool = False) -> None:
+    def __init__(self, member: str, seen: SeenDeploys, *, is_legacy: bool = False) -> None:
         self.member = member
-        self.idle_polls = 0
+        self.progress = DrainProgress()
+        self._seen = seen
         self._is_legacy = is_legacy
-        self._sticky_clients = StickyClients()
         self._checks: dict[Server, FreshCheck] = {}
+        self._counts: dict[str, ResponseCounts] = {}
+        self._cancelled: list[SeenDeploy] | None = None
 
-    def report(
-        self, request: HoldRequest, decisions: Reconciler, usage: Usage | None, now: float, blocker: str = ""
-    ) -> Report:
-        """Return the report as of `now`.
+    def report(self, request: HoldRequest, snapshot: Snapshot, blocker: str = "") -> Report:
+        """Return the report for the member's latest `request`.
 
-        Args:
-            request: the member's latest request.
-            decisions: the policy.
-            usage: a poll of the load balancer; None if it failed, or if `needs_usage` is false.
-            now: monotonic seconds.
-            blocker: why the load balancer applies no changes, if it does not.
+        `blocker` says why the load balancer applies no changes, if it does not.
         """
-        member = decisions.member(self.member)
+        member = snapshot.decisions.member(self.member)
         if member is None or request.tags not in (None, tags_digest(member.tags)):
             return Report(Verdict.PENDING, "this host's tags have not arrived yet")
-        fact = as_if_undrained(fact_of(member))
-        registrations, rejections = read_registrations(fact, decisions.config)
-        mine = [each for each in registrations if covers(request.targets, each, fact.tags, decisions.config)]
-        # A server that the member no longer advertises may still be configured, and have requests.
-        servers = [
-            each
-            for each in decisions.plan.servers
-            if each.member == self.member and covers(request.targets, each, fact.tags, decisions.config)
-        ]
-        backends = sorted({each.backend for each in mine} | {each.backend for each in servers})
-        rejected = "; ".join(
-            str(each) for each in rejections if each.reason not in (NO_BACKEND, NOT_CONFIGURED)
-        )
-        if not rejected:  # a service without containers has no server for now
-            backends = sorted(
-                {*backends, *({t.service for t in request.targets} & {*decisions.config.backends})}
-            )
-        if not backends:
-            report = Report(Verdict.NOT_MINE, rejected)
-        elif request.question is Question.SERVERS:
-            report = Report(Verdict.YES)
-        elif request.question is Question.TURN:
-            report = turn_report(self.member, request, backends, decisions, now)
-        elif usage is None:
-            report = Report(Verdict.PENDING, "the proxy does not respond")
-        elif request.question is Question.DRAIN:
-            report = self._drain_report(request, fact, servers, decisions, usage, now)
-        else:
-            report = self._use_report(mine, servers, backends, decisions, usage, now)
+        if request.question is Question.CANCEL:
+            return self._cancel_report(request, snapshot.decisions)
+        subject = _subject(member, request.targets, snapshot.decisions)
+        report = self._report(request, member, subject, snapshot)
         reason = blocker if blocker and report.verdict is Verdict.PENDING else report.reason
-        return replace(report, reason=reason[:MAX_REASON], backends=tuple(backends[:MAX_BACKENDS]))
+        return replace(report, reason=reason[:MAX_REASON], backends=tuple(subject.backends[:MAX_BACKENDS]))
+
+    def _report(
+        self, request: HoldRequest, member: SerfMember, subject: _Subject, snapshot: Snapshot
+    ) -> Report:
+        views = snapshot.servers
+        if not subject.backends:
+            return Report(Verdict.NOT_MINE, subject.rejections)
+        if request.question is Question.TURN:
+            return turn_report(self.member, request, subject.backends, self._seen, snapshot)
+        if views is None:
+            return Report(Verdict.PENDING, "the proxy does not respond")
+        if request.question is Question.SERVERS:
+            # The servers of a backend are checked alike, and this host's may not be configured yet.
+            checked = (view for name, view in views.items() if name.backend == subject.backends[0])
+            return Report(Verdict.YES, check_headers=next((view.check_headers for view in checked), ()))
+        if request.question is Question.USE:
+            return self._use_report(subject, views, snapshot)
+        forbids_traffic = any(hold.forbids_traffic for hold in holds_in(member.tags) if hold.id == request.id)
+        return self._rejection(request, snapshot) or self._drain_report(
+            subject.servers, views, snapshot, forbids_traffic=forbids_traffic
+        )
+
+    def _rejection(self, request: HoldRequest, snapshot: Snapshot) -> Report | None:
+        """Return the report for a deploy that has its turn, but must not start its command after all."""
+        deploy = self._seen.find(self.member, request.id)
+        return rejection(deploy, request, snapshot) if deploy and request.is_cancellable else None
+
+    def _cancel_report(self, request: HoldRequest, decisions: Reconciler) -> Report:
+        backends = decisions.config.backends
+        backend = next((target.service for target in request.targets if target.service in backends), None)
+        if backend is None:
+            return Report(Verdict.NOT_MINE, backends=tuple(backends[:MAX_BACKENDS]))
+        if self._cancelled is None:  # a repeated query must not cancel a rollback that has appeared since
+            self._cancelled = self._seen.cancel(backend, f"an operator ran 'gossip cancel' on {self.member}")
+        return cancel_report(self._cancelled, backend, self._seen)
 
     def _drain_report(
-        self,
-        request: HoldRequest,
-        fact: MemberFact,
-        servers: Sequence[Server],
-        decisions: Reconciler,
-        usage: Usage,
-        now: float,
+        self, servers: Sequence[Server], views: Servers, snapshot: Snapshot, *, forbids_traffic: bool
     ) -> Report:
-        found = {
-            each: usage[each.backend, each.name] for each in servers if (each.backend, each.name) in usage
-        }
-        serving = [server for server, each in found.items() if each.traffic.is_usable]
-        ending = [each for server, each in found.items() if server not in serving]
-        requests = sum(each.requests + each.old_requests for each in ending)
-        is_forbidden = any(hold.forbids_traffic for hold in holds_in(fact.tags) if hold.id == request.id)
-        unapplied = (
-            serving
-            if not is_forbidden
-            else [s for s in found if s in serving or s.key not in decisions.draining]
+        decisions, backends = snapshot.decisions, {server.backend for server in servers}
+        serving = {each.backend for each in servers if each.key in decisions.last_servers}
+        replaceable_in = {backend for backend in serving if _has_other_server(backend, servers, snapshot)}
+        report = self.progress.report(
+            servers, views, decisions, replaceable_in, forbids_traffic=forbids_traffic
         )
-        idle_polls, self.idle_polls = self.idle_polls, 0
-        if any(server.key not in decisions.last_servers or is_forbidden for server in unapplied):
-            self._sticky_clients = StickyClients()
-            return Report(Verdict.PENDING, "it is not drained yet")
-        if needed := [server for server in serving if _has_other_server(server, servers, decisions)]:
-            return _needed_report(needed, decisions, usage, now)
-        if open_to_sessions := [each for each in ending if each.is_disabling or each.is_manual]:
-            self._sticky_clients.observe(open_to_sessions)
-            if self._sticky_clients.were_seen and any(e.traffic is Traffic.DRAINED for e in open_to_sessions):
-                return Report(Verdict.PENDING, "clients with a sticky session still reach it")
-        if requests or any(each.is_disabling for each in ending):
-            return Report(Verdict.BUSY, requests=requests)
-        self.idle_polls = min(IDLE_POLLS, idle_polls + 1)
-        if self.idle_polls < IDLE_POLLS:
-            return Report(Verdict.BUSY)
-        decisions.note_release(self.member, {server.backend for server in servers}, now + RELEASE_TIME)
-        return Report(Verdict.ONLY if serving else Verdict.YES)
+        if report.verdict is Verdict.NEEDED:
+            hosts = (host for backend in replaceable_in for host in snapshot.backend(backend).hosts.values())
+            others = (hold for host in hosts if host.name != self.member for hold in host.holds)
+            return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
+        if report.verdict.is_final:
+            decisions.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
+        return report
 
-    def _use_report(
-        self,
-        registrations: Sequence[Registration],
-        servers: Sequence[Server],
-        backends: Sequence[str],
-        decisions: Reconciler,
-        usage: Usage,
-        now: float,
-    ) -> Report:
-        planned = {(server.key, server.host, server.port): server for server in servers}
-        current = [planned[key] for r in registrations if (key := (r.key, r.host, r.port)) in planned]
+    def _use_report(self, subject: _Subject, views: Servers, snapshot: Snapshot) -> Report:
+        decisions = snapshot.decisions
+        advertised = {(each.key, each.host, each.port) for each in subject.registrations}
+        current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
         reports = [
             self._server_report(
-                each, decisions.draining.get(each.key), usage.get((each.backend, each.name)), now
+                each, decisions.draining.get(each.key), views.get(each.full_name), snapshot.now
             )
             for each in current
         ]
-        if len(current) < len(registrations) or {each.backend for each in current} != set(backends):
-            rejection = decisions.refused().get(self.member)
-            reports.append(Report(Verdict.PENDING, rejection or "it is not in the configuration yet"))
-        order = (Verdict.UNHEALTHY, Verdict.PENDING, Verdict.WITHHELD, Verdict.YES)
+        if len(current) < len(advertised) or {each.backend for each in current} != set(subject.backends):
+            reason = decisions.refused().get(self.member, "it is not in the configuration yet")
+            reports.append(Report(Verdict.PENDING, reason))
+        own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
+        counters = {
+            backend: self._counts.setdefault(backend, ResponseCounts()).count(backend, own, snapshot)
+            for backend in subject.backends[:MAX_BACKENDS]
+        }
+        is_redirect = any(view.check.is_redirect for view in own.values())
         return replace(
-            min(reports, key=lambda report: order.index(report.verdict)),
-            has_http_check=all(report.has_http_check for report in reports),
-            counters={b: _counters(b, current, decisions, usage) for b in backends[:MAX_BACKENDS]},
+            min(reports, key=lambda report: _USE_VERDICTS.index(report.verdict)),
+            requests=sum(view.requests for view in own.values()),
+            has_http_check=all(view.check.is_http for view in own.values()),
+            counters=counters,
+            warning="its health check gets only a redirect, which proves little" if is_redirect else "",
         )
 
     def _server_report(
-        self, server: Server, drained: DrainReason | None, usage: ServerUsage | None, now: float
+        self, server: Server, drained: DrainReason | None, view: ServerView | None, now: float
     ) -> Report:
-        if usage is None or usage.address not in ("", server.address):
+        if view is None or view.address not in ("", server.address):
             return Report(Verdict.PENDING, f"the proxy does not have {server.address} yet")
-        if usage.is_manual and usage.traffic is Traffic.MAINTENANCE:
+        if view.is_manual and view.traffic is Traffic.MAINTENANCE:
             return Report(Verdict.WITHHELD, "an operator has put it into maintenance")
-        is_fresh = self._checks.setdefault(server, FreshCheck()).has_passed(usage, now)
+        is_fresh = self._checks.setdefault(server, FreshCheck()).has_passed(view, now)
+        is_down = view.is_down or (view.check.has_failed and not view.check.is_changing)
         if self._is_legacy:
-            is_fresh = usage.health.is_up or drained is DrainReason.DRAINED
+            is_fresh = view.health.is_up or drained is DrainReason.DRAINED
+            is_down = view.is_down and not is_fresh
         if drained not in (None, DrainReason.DRAINED):
-            return Report(
-                Verdict.UNHEALTHY if drained is DrainReason.SILENT else Verdict.PENDING, drained.value
-            )
-        if usage.traffic is Traffic.DOWN and not (self._is_legacy and is_fresh):
-            return Report(Verdict.UNHEALTHY, f"health check: {usage.status}")
-        if usage.is_checked and not is_fresh:
+            verdict = Verdict.UNHEALTHY if drained is DrainReason.SILENT else Verdict.PENDING
+            return Report(verdict, drained.value)
+        if is_down:
+            return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
+        if view.check.exists and not is_fresh:
             return Report(Verdict.PENDING, "no new health check has finished yet")
-        return replace(self._traffic_report(server, drained, usage), has_http_check=usage.has_http_check)
+        return self._traffic_report(server, drained, view)
 
-    def _traffic_report(self, server: Server, drained: DrainReason | None, usage: ServerUsage) -> Report:
+    def _traffic_report(self, server: Server, drained: DrainReason | None, view: ServerView) -> Report:
         """Return the report for a server that is healthy."""
-        if drained is not None or usage.is_manual:
+        if drained is not None or view.is_manual:
             return Report(Verdict.WITHHELD, "an operator has drained it")
-        if usage.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or usage.health is Health.EXCLUDED:
-            return Report(Verdict.WITHHELD, f"{server.backend}/{server.name} is healthy: {usage.traffic}")
-        if not usage.traffic.gets_requests:
+        if view.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or view.health is Health.EXCLUDED:
+            return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
+        if not view.traffic.gets_requests:
             return Report(Verdict.PENDING, "it is still drained")
-        if usage.slow_start < 100 and not self._is_legacy:
-            return Report(Verdict.PENDING, f"healthy, in slow start ({usage.slow_start // 25 * 25}% done)")
-        return Report(Verdict.YES, "" if usage.is_checked else "without a health check")
-
-
-def needs_usage(request: HoldRequest) -> bool:
-    """Return whether the report for `request` depends on a poll of the load balancer."""
-    return request.question in (Question.DRAIN, Question.USE)
+        if view.slow_start < FULL_WEIGHT and not self._is_legacy:
+            done = view.slow_start - view.slow_start % SLOW_START_STEP
+            return Report(Verdict.PENDING, f"healthy, in slow start ({done}% done)")
+        return Report(Verdict.YES, "" if view.check.exists else "without a health check")
 
 
 def is_worth_sending(report: Report) -> bool:
@@ -229,35 +265,14 @@ def is_worth_sending(report: Report) -> bool:
     return report.verdict.is_final or report.verdict in (Verdict.QUEUED, Verdict.CANCELLED)
 
 
-def _has_other_server(server: Server, held: Sequence[Server], decisions: Reconciler) -> bool:
-    """Return whether the backend of `server` has a server that could replace it, healthy or not."""
-    others = (each for each in decisions.plan.servers if each.backend == server.backend and each not in held)
-    return any(each.weight for each in others)
-
-
-def _needed_report(needed: Sequence[Server], decisions: Reconciler, usage: Usage, now: float) -> Report:
-    backend, names = needed[0].backend, {(server.backend, server.name) for server in needed}
-    is_alone = not any(n[0] == backend and n not in names and u.traffic.is_usable for n, u in usage.items())
-    waiting = sum(each.hold.phase is Phase.WAITING for each in deploys_in(backend, decisions, now))
-    reason = (
-        TOO_FEW if decisions.min_servers > 1 and not is_alone else f"no other server of {backend} is healthy"
-    )
-    return Report(Verdict.NEEDED, reason, waiting=waiting)
-
-
-def _counters(backend: str, servers: Sequence[Server], decisions: Reconciler, usage: Usage) -> Counters:
-    """Return the responses of `servers` in `backend`, and of the servers that no deploy is changing."""
-    changing = {
-        member.name
-        for member in decisions.members()
-        if any(hold.phase not in (Phase.WAITING, Phase.CLAIMING) for hold in holds_in(member.tags))
-    }
-    own = {each.name for each in servers if each.backend == backend}
-    excluded = own | {s.name for s in decisions.plan.servers if s.backend == backend and s.member in changing}
-    mine = [each for (b, name), each in usage.items() if b == backend and name in own]
-    peers = [each for (b, name), each in usage.items() if b == backend and name not in excluded]
-    totals = ((sum(e.responses or 0 for e in group), sum(e.errors for e in group)) for group in (mine, peers))
-    return Counters(*(count for pair in totals for count in pair))
+def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) -> bool:
+    """Return whether `backend` has a server that could replace the `held` ones, healthy or not."""
+    planned = (each for each in snapshot.decisions.plan.servers if each.backend == backend)
+    if any(each.weight for each in planned if each not in held):
+        return True
+    # After a reboot, the server of a failed deploy is not configured until it is repaired.
+    others = (host for host in snapshot.backend(backend).hosts.values() if host.name != held[0].member)
+    return any(host.is_present and host.failed_holds for host in others)
 
 
 def legacy_request(member: str, payload: bytes, decisions: Reconciler) -> HoldRequest:

@@ -4,7 +4,7 @@
 responses that `DrainQueries` returns.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -12,18 +12,18 @@ from msgspec.structs import replace
 
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest
-from gossip.serf.members import MemberStatus
+from gossip.errors import RemoteProtocolError
+from gossip.serf.effects import Effect, MemberJoined, MemberUpdated
+from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
-from lb.drain.hold_inquiry import (
-    HoldInquiry,
-    is_worth_sending,
-    legacy_request,
-    legacy_response,
-    needs_usage,
-)
-from lb.drain.leave_progress import Departures, LeaveProgress
+from gossip.wire.address import unpack_address
+from lb.drain.backend_hosts import Snapshot
+from lb.drain.hold_inquiry import HoldInquiry, is_worth_sending, legacy_request, legacy_response
+from lb.drain.leaves import Departures, Leave
+from lb.drain.seen_deploys import SeenDeploys
+from lb.policy.error_rate import ErrorRates
 from lb.policy.reconciler import Reconciler
-from lb.policy.usage import Usage
+from lb.policy.view import Servers
 
 QUERY_NAMES = (protocol.DRAIN, protocol.USE, hold_query.NAME)
 MARGIN = 1.0
@@ -39,7 +39,6 @@ MAX_QUERIES = 8
 MAX_INQUIRIES = 2000
 INQUIRY_MEMORY = 10.0
 """Seconds for which an inquiry waits for the member's next query."""
-TOO_FEW = "its backend has no more servers than min_backends"
 
 
 class PendingResponse(NamedTuple):
@@ -47,7 +46,7 @@ class PendingResponse(NamedTuple):
 
     queries: list[IncomingQuery]
     payload: bytes
-    leave: LeaveProgress | None = None
+    leave: Leave | None = None
 
 
 class _OpenInquiry:
@@ -62,14 +61,17 @@ class _OpenInquiry:
 class DrainQueries:
     """The open queries at one load balancer. Times are on the clock of its agent."""
 
-    def __init__(self, decisions: Reconciler, now: float) -> None:
+    def __init__(self, decisions: Reconciler, error_rates: ErrorRates, now: float) -> None:
         self._decisions = decisions
+        self._error_rates = error_rates
+        self._seen = SeenDeploys()
+        self._seen.observe_all(decisions.members(), decisions.config, now)
         self._departures = Departures(decisions.plan.servers, now)
-        self._leaves: dict[tuple[str, bytes], tuple[LeaveProgress, list[IncomingQuery]]] = {}
+        self._leaves: dict[tuple[str, bytes], tuple[Leave, list[IncomingQuery]]] = {}
         self._inquiries: dict[tuple[str, object], _OpenInquiry] = {}
 
     @property
-    def leaves(self) -> list[LeaveProgress]:
+    def leaves(self) -> list[Leave]:
         """The members that wait for a response to `protocol.DRAIN`."""
         return [leave for leave, _ in self._leaves.values()]
 
@@ -83,27 +85,28 @@ class DrainQueries:
         return not self._leaves and not self._asking
 
     @property
-    def needs_usage(self) -> bool:
-        """Whether `respond` needs a poll of the load balancer."""
-        return any(leave.servers for leave in self.leaves) or any(
-            needs_usage(e.request) for e in self._asking
-        )
-
-    @property
     def next_due(self) -> float:
         """The time by which `respond` must be called. There must be an open query."""
         return min((*(leave.deadline for leave in self.leaves), *(each.due for each in self._asking)))
 
     def poll_interval(self, now: float) -> float:
         """Return the seconds to wait before the next poll."""
-        is_confirming = any(leave.idle_polls for leave in self.leaves)
-        is_confirming |= any(each.inquiry.idle_polls for each in self._asking)
+        is_confirming = any(leave.progress.idle_polls for leave in self.leaves)
+        is_confirming |= any(each.inquiry.progress.idle_polls for each in self._asking)
         began = (*(leave.began for leave in self.leaves), *(each.began for each in self._asking))
         is_new = any(now < each + FAST_PERIOD for each in began)
         return FAST_INTERVAL if is_confirming or is_new else SLOW_INTERVAL
 
-    def add(self, query: IncomingQuery, now: float) -> None:
-        """Take a query with one of `QUERY_NAMES`. The caller must have verified its sender."""
+    def observe(self, effects: Sequence[Effect], now: float) -> None:
+        """Take a batch of the agent's effects. Cancellations depend on the order in which holds change."""
+        for effect in effects:
+            if isinstance(effect, MemberJoined | MemberUpdated):
+                self._seen.observe(effect.member, self._decisions.config, now)
+
+    def add(self, query: IncomingQuery, sender: SerfMember | None, now: float) -> None:
+        """Take any query. `sender` is the member that the query names as its source."""
+        if query.name not in QUERY_NAMES or sender is None or not is_from(sender, query):
+            return
         member, due = query.source_node, min(query.deadline, now + MAX_WAIT) - MARGIN
         if query.name == protocol.DRAIN:
             if (member, query.payload) not in self._leaves:
@@ -128,31 +131,34 @@ class DrainQueries:
         if key not in self._inquiries:
             if len(self._inquiries) >= MAX_INQUIRIES:
                 return  # the member asks again
-            inquiry = HoldInquiry(query.source_node, is_legacy=query.name == protocol.USE)
+            inquiry = HoldInquiry(query.source_node, self._seen, is_legacy=query.name == protocol.USE)
             self._inquiries[key] = _OpenInquiry(inquiry, request, now)
         entry = self._inquiries[key]
         entry.request, entry.query, entry.due = request, query, due
 
-    def respond(self, usage: Usage | None, now: float, blocker: str = "") -> list[PendingResponse]:
-        """Return the responses that are due. `usage` is None if the poll has failed or was not needed."""
-        return [*self._end_leaves(usage, now, blocker), *self._report(usage, now, blocker)]
+    def respond(self, views: Servers | None, now: float, blocker: str = "") -> list[PendingResponse]:
+        """Return the responses that are due. `views` is None if the poll has failed."""
+        return [*self._end_leaves(views, now, blocker), *self._report(views, now, blocker)]
 
-    def _end_leaves(self, usage: Usage | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+    def _end_leaves(self, views: Servers | None, now: float, blocker: str) -> Iterable[PendingResponse]:
         for key, (leave, queries) in list(self._leaves.items()):
-            if usage is not None and leave.servers:
-                leave.observe(usage)
-            if not leave.servers or leave.is_final(now):
+            if views is not None:
+                leave.observe(views, self._decisions)
+            if leave.is_final(now):
                 del self._leaves[key]
-                is_kept = leave.status != protocol.LAST and leave.name in self._decisions.kept
-                payload = leave.response(blocker or (TOO_FEW if is_kept else ""))
+                payload = leave.response(blocker)
                 if not payload.startswith(protocol.SERVING):
                     self._departures.release(leave, self._decisions, now)
                 yield PendingResponse(queries, payload, leave)
 
-    def _report(self, usage: Usage | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+    def _report(self, views: Servers | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+        if not (asking := self._asking):
+            return
+        self._seen.observe_all(self._decisions.members(), self._decisions.config, now)
+        snapshot = Snapshot(self._decisions, views, self._error_rates, now)
         gone_balancers = cache(self._gone_balancers)  # reads all members, so at most once per poll
-        for entry in self._asking:
-            report = entry.inquiry.report(entry.request, self._decisions, usage, now, blocker)
+        for entry in asking:
+            report = entry.inquiry.report(entry.request, snapshot, blocker)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 if entry.query.name == protocol.USE:
                     payload = legacy_response(report)
@@ -170,3 +176,11 @@ class DrainQueries:
         ]
         gone.sort(key=lambda member: member.changed_at, reverse=True)
         return tuple(member.name for member in gone[: hold_query.MAX_GONE_BALANCERS])
+
+
+def is_from(member: SerfMember, query: IncomingQuery) -> bool:
+    """Return whether the response to `query` goes to `member`. No member may ask on behalf of another."""
+    try:
+        return unpack_address(query.addr, query.port) == member.address
+    except RemoteProtocolError:
+        return False

@@ -7,15 +7,13 @@ from contextlib import suppress
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.drain.protocol import DRAINED, NOT_MINE
-from gossip.errors import LocalProtocolError, RemoteProtocolError
-from gossip.serf.members import SerfMember
+from gossip.drain.protocol import DRAINED
+from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
-from gossip.wire.address import unpack_address
 from lb.balancer import DrainingBalancer
-from lb.drain.leave_progress import LeaveProgress
-from lb.drain.open_queries import MARGIN, QUERY_NAMES, SLOW_INTERVAL, DrainQueries, PendingResponse
+from lb.drain.leaves import Leave
+from lb.drain.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.policy.reconciler import Reconciler
 
 MIN_POLL_TIME = 0.5
@@ -37,13 +35,14 @@ class DrainResponder:
         self._agent = agent
         self._balancer = balancer
         self._blocker = blocker
-        self._queries = DrainQueries(decisions, trio.current_time())
+        self._queries = DrainQueries(decisions, balancer.error_rates, trio.current_time())
         self._has_queries = trio.Event()
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
     async def run(self) -> None:
         """Answer until cancelled."""
         self._agent.queries.respondents.append(self._receive)
+        self._agent.driver.observers.append(self._queries.observe)
         try:
             while True:
                 while not self._queries.is_empty:
@@ -52,6 +51,7 @@ class DrainResponder:
                 await self._has_queries.wait()
         finally:
             self._agent.queries.respondents.remove(self._receive)
+            self._agent.driver.observers.remove(self._queries.observe)
 
     async def finish(self) -> None:
         """Return when no leaving member awaits a response.
@@ -62,20 +62,17 @@ class DrainResponder:
             await trio.sleep(SLOW_INTERVAL)
 
     def _receive(self, query: IncomingQuery) -> None:
-        if query.name in QUERY_NAMES:
-            member = self._agent.driver.node.member(query.source_node)
-            if member is not None and is_from(member, query):
-                self._queries.add(query, trio.current_time())
-                self._has_queries.set()
+        self._queries.add(query, self._agent.driver.node.member(query.source_node), trio.current_time())
+        self._has_queries.set()
 
     async def _poll(self) -> None:
-        start, usage = trio.current_time(), None
-        if self._queries.needs_usage:
-            with trio.move_on_at(max(self._queries.next_due, start + MIN_POLL_TIME)):
-                usage = await self._balancer.usage()
-        responses = self._queries.respond(usage, trio.current_time(), self._blocker())
+        start, view = trio.current_time(), None
+        with trio.move_on_at(max(self._queries.next_due, start + MIN_POLL_TIME)):
+            view = await self._balancer.view()
+        views = None if view is None else view.servers
+        responses = self._queries.respond(views, trio.current_time(), self._blocker())
         for leave in self._queries.leaves:
-            if leave.sticky_clients.were_seen:
+            if leave.progress.has_sticky_clients:
                 await self._mark_down(leave)
         for response in responses:
             # A deploy without a hold relies on this: its new release must pass a health check to get traffic.
@@ -87,9 +84,9 @@ class DrainResponder:
         interval = 0.0 if self._queries.is_empty else self._queries.poll_interval(now)
         await trio.sleep(max(interval, now - start))
 
-    async def _mark_down(self, leave: LeaveProgress) -> None:
+    async def _mark_down(self, leave: Leave) -> None:
         with trio.move_on_after(MIN_POLL_TIME):
-            await self._balancer.mark_down(leave.servers)
+            await self._balancer.mark_down([server.full_name for server in leave.servers])
 
     def _send(self, response: PendingResponse) -> None:
         for query in response.queries:
@@ -97,17 +94,9 @@ class DrainResponder:
                 self._agent.queries.respond(query, response.payload)
         leave, now = response.leave, trio.current_time()
         self._logged_until = {name: until for name, until in self._logged_until.items() if until > now}
-        if leave is not None and leave.status != NOT_MINE and leave.name not in self._logged_until:
+        if leave is not None and leave.servers and leave.name not in self._logged_until:
             self._logged_until[leave.name] = leave.deadline + MARGIN
             extra = {"event": "lb.drained", "member": leave.name, "answer": response.payload.decode()}
             log.info(
                 "told a leaving member about its server", extra=extra | {"after": Seconds(now - leave.began)}
             )
-
-
-def is_from(member: SerfMember, query: IncomingQuery) -> bool:
-    """Return whether the response to `query` goes to `member`. No member may ask on behalf of another."""
-    try:
-        return unpack_address(query.addr, query.port) == member.address
-    except RemoteProtocolError:
-        return False

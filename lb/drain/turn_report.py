@@ -1,69 +1,160 @@
 """Decides whether a deploy may start: the load balancer's side of `gossip.drain.turns`. No I/O.
 
-Everything follows from the members' current tags, so a load balancer that restarts forgets nothing.
+The first of these rules that applies decides:
+
+1. A deploy that is cancelled must end (`lb.drain.seen_deploys`).
+2. A stopped release is rejected, unless the host is unhealthy already (`lb.drain.backend_hosts`).
+3. A host that is out of rotation needs no turn.
+4. Any other host waits until fewer deploys are ahead than the limit allows. The deploys of unhealthy hosts go
+   first, and an unhealthy host without a deploy lowers the limit by one.
+5. If such hosts use up the limit, a healthy host gives their deploys `APPEAR_TIME` to appear. Then the
+   healthy hosts deploy one at a time, with a warning, so that a rollback can start on any host.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 from gossip.drain.hold_query import HoldRequest, Report, Verdict
-from gossip.drain.holds import Phase, holds_in
-from gossip.drain.turns import Deploy, Turn, deploy_limit, turn
-from gossip.serf.members import MemberStatus
-from lb.policy.holds import covers
-from lb.policy.observations import fact_of
-from lb.policy.plan import as_if_undrained, read_registrations
-from lb.policy.reconciler import Reconciler
+from gossip.drain.holds import Phase
+from gossip.drain.turns import Condition, Deploy, Turn, turn
+from lb.drain.backend_hosts import Backend, Host, Snapshot, is_present
+from lb.drain.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 
-ABSENT_TIME = 30.0
-"""Seconds for which a deploy keeps its turn after its agent has left or failed. Then it counts as failed."""
+APPEAR_TIME = 5.0
+"""Seconds from the start of a deploy in which the deploys of unhealthy hosts may still appear."""
+PRIORITY_TIME = 15.0
+"""Seconds without any started deploy after which unhealthy hosts no longer go first.
+
+Two load balancers that disagree about the health of two hosts would otherwise block both deploys.
+"""
+RECHECK_TIME = 2.5
+"""Seconds for which a stop must last if it rests on health alone. A server is DOWN until its first check."""
 MAX_NAMES = 3
 
 
 def turn_report(
-    member: str, request: HoldRequest, backends: Sequence[str], decisions: Reconciler, now: float
+    member: str, request: HoldRequest, backends: Sequence[str], seen: SeenDeploys, snapshot: Snapshot
 ) -> Report:
     """Return whether the deploy of `member` may start in all its `backends`."""
-    reports = [Report(Verdict.YES)]
-    for backend in backends:
-        deploys = list(deploys_in(backend, decisions, now))
-        own = next((each for each in deploys if (each.member, each.hold.id) == (member, request.id)), None)
-        if own is None:
-            return Report(Verdict.PENDING, "the hold has not arrived yet")
-        known = request.known_failures
-        for other in deploys:
-            if other.hold.phase is Phase.FAILED and known is not None and other.hold.id not in known:
-                return Report(Verdict.CANCELLED, f"the deploy of {backend} on {other.member} has failed")
-        reports.append(_report_in(backend, own, deploys, decisions))
-    return max(reports, key=lambda report: (report.ahead, report.verdict is Verdict.PENDING))
+    deploy = seen.find(member, request.id)
+    hosts = {name: snapshot.backend(name).hosts.get(member) for name in backends}
+    own = {name: host for name, host in hosts.items() if deploy and host and deploy.hold in host.holds}
+    if deploy is None or len(own) < len(hosts) or not deploy.hold.is_in_progress:
+        return Report(Verdict.PENDING, "the deploy has not arrived yet")
+    deploy.is_cancellable = request.is_cancellable
+    deploy.unhealthy_in = {name for name, host in own.items() if host.condition.is_unhealthy}
+    if failed := _failure_since_start(deploy, request, seen, snapshot):
+        deploy.cancellation = deploy.cancellation or failure_text(failed)
+    if (report := rejection(deploy, request, snapshot)) is not None:
+        return report
+    reports = [_report_in(snapshot.backend(name), host, deploy, snapshot.now) for name, host in own.items()]
+    return max(reports, key=_urgency)
 
 
-def _report_in(backend: str, own: Deploy, deploys: Sequence[Deploy], decisions: Reconciler) -> Report:
-    config = decisions.config
-    hosts = {server.member for server in decisions.plan.servers if server.backend == backend}
-    setting = config.max_unavailable_by_backend.get(backend, config.max_unavailable)
-    limit = deploy_limit(setting, len(hosts | {each.member for each in deploys}))
-    verdict, others = turn(own, deploys, limit)
-    names = ", ".join(each.member for each in others[:MAX_NAMES])
-    names += f" and {len(others) - MAX_NAMES} more" if len(others) > MAX_NAMES else ""
-    if verdict is Turn.TAKEN:
-        reason = f"behind {names} ({backend} deploys {limit} at a time)"
-        return Report(Verdict.QUEUED, reason, ahead=len(others) - limit + 1)
-    return Report(Verdict.PENDING, f"{names} asked for the same turn") if others else Report(Verdict.YES)
-
-
-def deploys_in(backend: str, decisions: Reconciler, now: float) -> Iterator[Deploy]:
-    """Yield the holds that cover a server of `backend`."""
-    for member in decisions.members():
-        if not (holds := holds_in(member.tags)):
+def rejection(deploy: SeenDeploy, request: HoldRequest, snapshot: Snapshot) -> Report | None:
+    """Return the report for a deploy that must not start its command, or None if nothing forbids that."""
+    if deploy.cancellation:
+        return Report(Verdict.CANCELLED, deploy.cancellation)
+    release = deploy.hold.release
+    if request.force or not release:
+        return None
+    for backend in map(snapshot.backend, sorted(set(deploy.backends) - set(deploy.unhealthy_in))):
+        hosts = [host for host in backend.taken_out_by(release) if host.name != deploy.member]
+        if len(hosts) < backend.limit:
             continue
-        fact = as_if_undrained(fact_of(member))
-        servers = [each for each in read_registrations(fact, decisions.config)[0] if each.backend == backend]
-        is_present = member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
-        for hold in holds:
-            # A service has no server while its containers are being replaced.
-            is_named = any(target.service == backend for target in hold.targets)
-            if is_named or any(covers(hold.targets, each, fact.tags, decisions.config) for each in servers):
-                is_waiting = hold.phase is Phase.WAITING
-                may_return = is_present or (not is_waiting and now < member.changed_at + ABSENT_TIME)
-                if (current := hold if may_return else hold.abandoned()) is not None:
-                    yield Deploy(member.name, current)
+        if deploy.stopped_since is None:
+            deploy.stopped_since = snapshot.now
+        failures = sum(bool(host.failed_holds) for host in hosts)
+        if failures < backend.limit and snapshot.now < deploy.stopped_since + RECHECK_TIME:
+            return Report(Verdict.PENDING, f"{_names(hosts)} may be unhealthy with this release")
+        advice = "deploy another release, or add --force"
+        return Report(
+            Verdict.CANCELLED, f"{release} has taken out {_names(hosts)} in {backend.name}: {advice}"
+        )
+    deploy.stopped_since = None
+    return None
+
+
+def _failure_since_start(
+    deploy: SeenDeploy, request: HoldRequest, seen: SeenDeploys, snapshot: Snapshot
+) -> SeenDeploy | None:
+    """Return a failure that cancels `deploy`, among those that happened while this load balancer was away.
+
+    Only the deploy's host knows whether such a failure came first, and only if the failed member is present.
+    """
+    if request.known_failures is None:
+        return None
+    for other in seen:
+        is_failed = other.was_found_failed and other.hold.phase is Phase.FAILED
+        if is_failed and other.hold.id not in request.known_failures and seen.is_cancelled_by(deploy, other):
+            member = snapshot.decisions.member(other.member)
+            if member is not None and is_present(member):
+                return other
+    return None
+
+
+def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> Report:
+    """Apply rules 3 to 5 in one backend."""
+    if host.condition is Condition.OUT:
+        return Report(Verdict.YES)
+    holds = [(each, hold) for each in backend.hosts.values() for hold in each.holds if hold.is_in_progress]
+    if not all(hold.is_waiting for _, hold in holds):
+        deploy.progress_at = now
+    deploys = [Deploy(each.name, hold, each.condition) for each, hold in holds]
+    if now >= deploy.progress_at + PRIORITY_TIME:
+        deploys = [Deploy(each.member, each.hold) for each in deploys]
+    own = next(each for each in deploys if (each.member, each.hold) == (host.name, deploy.hold))
+    unavailable = _unavailable(backend, host, deploy)
+    limit = max(1, backend.limit - len(unavailable))
+    verdict, others = turn(own, deploys, limit)
+    members = _listed([each.member for each in others])
+    if verdict is Turn.TAKEN:
+        reason = f"behind {members} ({backend.name} deploys {limit} at a time)"
+        return Report(Verdict.QUEUED, reason, ahead=len(others) - limit + 1)
+    if verdict is Turn.CONTESTED:
+        return Report(Verdict.PENDING, f"{members} asked for the same turn")
+    if len(unavailable) < backend.limit:
+        return Report(Verdict.YES)
+    unhealthy = f"{backend.name} is unhealthy on {_names(unavailable)}"
+    if host.condition is Condition.HEALTHY and now < deploy.seen_at + APPEAR_TIME:
+        return Report(Verdict.QUEUED, f"{unhealthy}: a deploy there would go first")
+    return Report(Verdict.YES, warning=f"{unhealthy}, so this deploy exceeds max_unavailable")
+
+
+def _unavailable(backend: Backend, own: Host, deploy: SeenDeploy) -> list[Host]:
+    """Return the hosts that use up the limit without having a deploy in progress."""
+    taken_out = {host.name for host in backend.taken_out_by(deploy.hold.release)}
+    # If `own` fails requests too, the fault may be everywhere, and the repair should not be slowed down.
+    return [
+        host
+        for host in backend.hosts.values()
+        if not host.is_deploying
+        if host.name in taken_out or (host.is_present and host.condition < own.condition)
+    ]
+
+
+def _urgency(report: Report) -> tuple[bool, int, bool, bool]:
+    """Order the reports of several backends. The host gets the highest one."""
+    return report.verdict is Verdict.QUEUED, report.ahead, not report.verdict.is_final, bool(report.warning)
+
+
+def cancel_report(cancelled: Sequence[SeenDeploy], backend: str, seen: SeenDeploys) -> Report:
+    """Return whether the deploys that ``gossip cancel`` has cancelled in `backend` have ended."""
+    cancelled = [deploy for deploy in cancelled if deploy.cancellation]
+    if remaining := [each.member for each in cancelled if seen.find(each.member, each.hold.id) is each]:
+        return Report(Verdict.PENDING, f"the deploys on {_listed(remaining)} have not ended yet")
+    members = [deploy.member for deploy in cancelled]
+    text = f"cancelled the deploys on {_listed(members)}" if members else "no deploy was waiting"
+    in_progress = (each for each in seen if backend in each.backends and each.hold.is_in_progress)
+    if started := [each.member for each in in_progress if not each.hold.is_waiting]:
+        text += f"; the deploys on {_listed(started)} have started, and will finish"
+    return Report(Verdict.YES, text)
+
+
+def _names(hosts: Iterable[Host]) -> str:
+    return _listed([host.name if host.is_present else f"{host.name} (gone)" for host in hosts])
+
+
+def _listed(members: Iterable[str]) -> str:
+    names = list(dict.fromkeys(members))
+    rest = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(names[:MAX_NAMES]) + rest

@@ -19,12 +19,11 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from gossip.drain.holds import holds_in
-from gossip.drain.protocol import CUT, NOT_MINE, TAG
+from gossip.drain.protocol import CUT, DRAIN, TAG
 from gossip.serf.members import MemberStatus
+from gossip.serf.queries import IncomingQuery
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
-from lb.drain.leave_progress import Departures
-from lb.drain.open_queries import FAST_INTERVAL, MARGIN, SLOW_INTERVAL
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
@@ -46,7 +45,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.drain.leave_progress import LeaveProgress
+    from lb.drain.open_queries import PendingResponse
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.policy.reconciler import PlanStep
@@ -103,8 +102,7 @@ class SimulatedBalancer:
         self._host = host
         self._clock = -inf  # the host's monotonic time, as last passed to the reconciler
         self._wake_at = inf  # in simulation time
-        self._departures = Departures()
-        self._leaves: dict[str, LeaveProgress] = {}
+        self._leaves: dict[str, Leave] = {}  # by member
         # The plan and the drains that were last sent to HAProxy.
         self._applied: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())
         self._held: HeldServers | None = None
@@ -131,10 +129,11 @@ class SimulatedBalancer:
         self.reconciler.drained = self.drained
         now = self._local_time(host)
         self.reconciler.start_from(self._configured, now)
-        self._departures = Departures(self.reconciler.plan.servers, self._cluster.now)
         self.reconciler.begin(host.node, now)
         self._applied, self._held = (None, frozenset()), None
-        self._responder = SimulatedResponder(self._cluster, host, self.reconciler, self.haproxy)
+        self._responder = SimulatedResponder(
+            self._cluster, host, self.reconciler, self.haproxy, self._respond
+        )
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
         self.wake_soon()
@@ -152,13 +151,14 @@ class SimulatedBalancer:
             self.wake_soon()
 
     def handle_drain_query(self, leave: Leave, deadline: float) -> None:
-        """Start handling a drain query, as `lb.drain.responder` does. Repeated queries are ignored."""
-        name = leave.host.name
-        if self.reconciler is not None and name not in self._leaves:
-            now = self._cluster.now
-            servers = self.reconciler.plan.servers
-            self._leaves[name] = progress = self._departures.begin(name, servers, deadline - MARGIN, now)
-            self._poll_drain(progress, leave, self._host.life)
+        """Take the drain query of a leaving agent. `deadline` is in simulation time."""
+        member = leave.host.node.members()[0] if leave.host.node is not None else None
+        if self._responder is not None and member is not None:
+            self._leaves[member.name] = leave
+            address = member.alive.addr, member.alive.port
+            self._responder.receive(
+                IncomingQuery(0, 0, DRAIN, b"", member.name, *address, 0, deadline + self._host.offset)
+            )
 
     def wake_soon(self) -> None:
         """Schedule a decision for right after the current event."""
@@ -174,28 +174,14 @@ class SimulatedBalancer:
         if self.reconciler.observe(effects, self._local_time(host)):
             self.wake_soon()
 
-    def _poll_drain(self, progress: LeaveProgress, leave: Leave, life: int) -> None:
-        host, now = self._host, self._cluster.now
-        if host.life != life or self.reconciler is None:
-            return
-        if host.stall is PauseMode.NONE:
-            usage = self.haproxy.usage()
-            if usage is not None and progress.servers:
-                progress.observe(usage)
-            if progress.status == NOT_MINE or progress.is_final(now):
-                self._respond(self.reconciler, progress, leave)
-                return
-        delay = FAST_INTERVAL if progress.idle_polls else SLOW_INTERVAL
-        self._cluster.schedule.at(now + delay, partial(self._poll_drain, progress, leave, life))
-
-    def _respond(self, lb: Reconciler, progress: LeaveProgress, leave: Leave) -> None:
-        now, name = self._cluster.now, self._host.name
-        del self._leaves[progress.name]
-        self._departures.release(progress, lb, now)
-        if progress.servers:
-            self._log.append(f"{now:9.3f}  {name} tells {progress.name}: {progress.status.decode()}")
-        if not progress.status.startswith(CUT):
-            self._servers.release(leave.host, name, progress.status)
+    def _respond(self, response: PendingResponse) -> None:
+        assert response.leave is not None, "not a response to a leave"
+        name, member = self._host.name, response.leave.name
+        if response.leave.servers:
+            self._log.append(f"{self._cluster.now:9.3f}  {name} tells {member}: {response.payload.decode()}")
+        leave = self._leaves.pop(member)
+        if not response.payload.startswith(CUT):
+            self._servers.release(leave.host, name, response.payload)
         self._deliver_response(leave, name)
 
     def _arm(self, at: float) -> None:
@@ -225,8 +211,8 @@ class SimulatedBalancer:
 
     def _decide(self, lb: Reconciler, healths: HealthByServer, host: Host, now: float) -> None:
         answering = [(move.host, move.port) for move in lb.moves if self._accepts(move)]
-        if lb.has_holds:
-            lb.note_usage(self.haproxy.usage() or {})
+        if lb.has_holds and (view := self.haproxy.view(now)) is not None:
+            lb.note_servers(view.servers)
         step = lb.handle_timeout(healths, now, answering)
         if step is not None:
             self._log.append(f"{self._cluster.now:9.3f}  {host.name} {_describe(step)}")

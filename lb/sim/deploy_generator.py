@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING
 
 from gossip.drain.holds import Phase
 from gossip.drain.protocol import TAG, VERSION
+from gossip.drain.soak import MAX_EXTENSION
+from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE, deploy_limit
 from gossip.serf.tags import SERVICE
 from gossip.sim.actions import Link, OperatorCommand, Partition
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
-from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT
+from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT, NAMED
 from lb.sim.generator import generate
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL, POOLS
 from lb.sim.servers import Release
@@ -34,6 +36,17 @@ SLOW_SHARE, SLOW_COMMAND_TIME = 0.2, 45.0
 """The fraction of scenarios with a command that outlasts the failure detection, and its duration."""
 PATIENT_SHARE = 0.3
 """The fraction of scenarios whose deploys have `LONG_DRAIN_TIMEOUT`."""
+NAMED_SHARE = 0.7
+"""The fraction of scenarios whose deploys have ``--release``."""
+RUNNER_SHARE = 0.4
+"""The fraction of scenarios in which a runner with few slots starts the deploys, and may retry them."""
+REPLACED_SHARE = 0.15
+"""The fraction of scenarios in which a deploying host is terminated, and another one joins and deploys."""
+JOIN_DELAY = 40.0
+"""Seconds from the first deploy until the replacement of a terminated host joins."""
+FOREVER = 100_000
+NEW, OLD = "v2", "v1"
+"""The names of the release that is rolled out, and of the good release that may overlap with it."""
 MAX_FAULTS = 4
 AIMED_SHARE = 0.6
 """The fraction of faults that begin within a second after some deploy has entered a certain phase."""
@@ -55,20 +68,8 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
     nodes = min(max(3, max_nodes), len(balancers) + rng.choice(SERVER_COUNTS))
     servers = [f"n{i}" for i in range(len(balancers), nodes)]
     server_tags = rng.choice((BACKEND, {SERVICE + POOLS[0]: BACKEND["port"]})) | {POOL: POOLS[0]} | OUTLIVES
-    release = rng.choice((Release.GOOD, rng.choice(list(Release))))
-    slow_time = SLOW_COMMAND_TIME if rng.random() < SLOW_SHARE else 0.0
-    is_patient = len(servers) < max(SERVER_COUNTS) and rng.random() < PATIENT_SHARE
-    flags = " check" * (rng.random() < 0.5) + " soak" * (release is Release.ERRORS or rng.random() < 0.2)
-    acts: list[AnyAction] = [*_deploys(servers, release, slow_time, flags + " patient" * is_patient, rng)]
-    count = len(acts)
-    for _ in range(rng.choice((0, 1, 2, MAX_FAULTS))):
-        at = round(FIRST_DEPLOY_AT - 1 + rng.random() * TYPICAL_DEPLOY_TIME * rng.randint(1, count), 2)
-        acts.append(_fault(at, servers, balancers, rng))
     loss = rng.choice((0.0, 0.0, 0.02, 0.1))
-    is_healthy = release is Release.GOOD and len(acts) == count and loss < 0.1
-    end = max(act.at for act in acts) + TIME_PER_DEPLOY * count + (0.0 if is_healthy else RECOVERY_TIME)
-    end += slow_time + (LONG_DRAIN_TIMEOUT * count if is_patient and not is_healthy else 0.0)
-    acts.append(OperatorCommand(at=end, what=f"expect-deploys {'succeeded' if is_healthy else 'ended'}"))
+    acts = _acts(servers, balancers, rng, is_lossy=loss >= 0.1)
     return Scenario(
         name=f"deploys {seed}",
         seed=seed,
@@ -79,33 +80,88 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
         retry_interval=5.0,
         clocks=rng.choice((0.0, 30.0)),
         network=Conditions(loss=loss),
-        duration=end,
+        duration=acts[-1].at,
         acts=tuple(sorted(acts, key=lambda act: act.at)),
     )
 
 
-def _deploys(
-    servers: list[str], release: Release, slow_time: float, flags: str, rng: Random
-) -> list[OperatorCommand]:
-    """Return deploys of `release` to all or some `servers`, and further deploys of a good release.
+def _acts(servers: list[str], balancers: list[str], rng: Random, *, is_lossy: bool) -> list[AnyAction]:
+    """Return a rollout, the deploys that overlap with it, faults, and at the end the expectations."""
+    release = rng.choice((Release.GOOD, rng.choice(list(Release)), rng.choice(list(Release))))
+    slow_time = SLOW_COMMAND_TIME if rng.random() < SLOW_SHARE else 0.0
+    is_patient = len(servers) < max(SERVER_COUNTS) and rng.random() < PATIENT_SHARE
+    is_named, has_soak = rng.random() < NAMED_SHARE, rng.random() < 0.3
+    chosen = {"check": rng.random() < 0.5, "soak": has_soak, "patient": is_patient}
+    flags = [flag for flag, is_chosen in chosen.items() if is_chosen]
+    new_flags, old_flags = ([*flags, NAMED + name] if is_named else flags for name in (NEW, OLD))
+    hosts = rng.choice((servers, rng.sample(servers, rng.randint(1, len(servers)))))
+    rollout, count = _rollout(hosts, release, slow_time, new_flags, rng)
+    others = [  # a second deploy on the same host, or a rollback
+        _deploy(rng.choice((0.0, 5.0, 30.0)) * rng.random(), rng.choice(hosts), old_flags, rng)
+        for _ in range(rng.randint(0, 2))
+    ]
+    faults = [
+        _fault(_fault_time(count, rng), servers, balancers, rng)
+        for _ in range(rng.choice((0, 1, 2, MAX_FAULTS)))
+    ]
+    if len(servers) > 2 and rng.random() < REPLACED_SHARE:
+        faults += _replacement(servers[-1], old_flags, rng)
+    acts = [*rollout, *others, *faults]
+    is_undisturbed = not faults and not is_lossy
+    is_healthy = is_undisturbed and release is Release.GOOD and not (is_named and others)
+    time_per_deploy = TIME_PER_DEPLOY + (MAX_EXTENSION if has_soak and not is_healthy else 0.0)
+    time_per_deploy += LONG_DRAIN_TIMEOUT if is_patient and not is_healthy else 0.0
+    end = max(act.at for act in acts) + time_per_deploy * (count + len(others)) + slow_time
+    end += 0.0 if is_healthy else RECOVERY_TIME
+    if is_undisturbed and is_named and not others and release in (Release.CRASH, Release.HANG):
+        limit = deploy_limit(DEFAULT_MAX_UNAVAILABLE, len(servers))
+        acts.append(OperatorCommand(at=end, what=f"expect-reached {NEW} {limit}"))
+    return [*acts, OperatorCommand(at=end, what=f"expect-deploys {'succeeded' if is_healthy else 'ended'}")]
+
+
+def _rollout(
+    hosts: list[str], release: Release, slow_time: float, flags: list[str], rng: Random
+) -> tuple[list[OperatorCommand], int]:
+    """Return the commands that deploy `release` to `hosts`, and how many deploys may take a turn.
 
     The command of the first deploy takes `slow_time` seconds, unless that is 0.
     """
+    if not slow_time and rng.random() < RUNNER_SHARE:
+        slots, retries = rng.randint(1, 3), rng.choice((0, 0, 2))
+        what = f"rollout {','.join(hosts)} {slots} {retries} {_arguments(release, flags, rng)}"
+        return [OperatorCommand(at=FIRST_DEPLOY_AT, what=what)], len(hosts) * (1 + retries)
     spread = rng.choice((0.0, 0.0, 1.0, 10.0))
-    hosts = rng.choice((servers, rng.sample(servers, rng.randint(1, len(servers)))))
-    starts = [(spread * rng.random(), host, release) for host in hosts]
-    starts += [  # a second deploy on the same host, or a rollback
-        (rng.choice((0.0, 5.0, 30.0)) * rng.random(), rng.choice(hosts), Release.GOOD)
-        for _ in range(rng.randint(0, 2))
-    ]
-    times = [slow_time or rng.choice(COMMAND_TIMES), *rng.choices(COMMAND_TIMES, k=len(starts) - 1)]
+    starts = sorted((spread * rng.random(), host) for host in hosts)
+    times = [slow_time] + [0.0] * (len(hosts) - 1)
     return [
-        OperatorCommand(
-            at=round(FIRST_DEPLOY_AT + delay, 2),
-            what=f"gossip-deploy {host} {version} {time} {rng.choice(STARTUP_TIMES)}{flags}",
-        )
-        for (delay, host, version), time in zip(sorted(starts), times, strict=True)
+        _deploy(*start, flags, rng, release, time) for start, time in zip(starts, times, strict=True)
+    ], len(hosts)
+
+
+def _deploy(
+    delay: float, host: str, flags: list[str], rng: Random, release: Release = Release.GOOD, time: float = 0.0
+) -> OperatorCommand:
+    what = f"gossip-deploy {host} {_arguments(release, flags, rng, time)}"
+    return OperatorCommand(at=round(FIRST_DEPLOY_AT + delay, 2), what=what)
+
+
+def _arguments(release: Release, flags: list[str], rng: Random, time: float = 0.0) -> str:
+    return " ".join(map(str, (release, time or rng.choice(COMMAND_TIMES), rng.choice(STARTUP_TIMES), *flags)))
+
+
+def _replacement(late_host: str, flags: list[str], rng: Random) -> list[OperatorCommand]:
+    """Return commands that terminate a deploying host, while `late_host` joins afresh and deploys."""
+    phase = rng.choice((Phase.RUNNING, Phase.FAILED))
+    return [
+        OperatorCommand(at=0.0, what=f"kill-agent {late_host} {FIRST_DEPLOY_AT + JOIN_DELAY}"),
+        OperatorCommand(at=0.0, what=f"in-phase {phase} 0.5 kill-agent {DEPLOYING_HOST} {FOREVER}"),
+        OperatorCommand(at=0.0, what=f"in-phase {phase} 0.5 kill-deploy {DEPLOYING_HOST}"),
+        _deploy(JOIN_DELAY + TYPICAL_DEPLOY_TIME, late_host, flags, rng),
     ]
+
+
+def _fault_time(deploys: int, rng: Random) -> float:
+    return round(FIRST_DEPLOY_AT - 1 + rng.random() * TYPICAL_DEPLOY_TIME * rng.randint(1, deploys), 2)
 
 
 def _fault(at: float, servers: list[str], balancers: list[str], rng: Random) -> AnyAction:
@@ -125,6 +181,8 @@ def _fault(at: float, servers: list[str], balancers: list[str], rng: Random) -> 
         f"restart-haproxy {balancer}",
         f"kill-deploy {target}",
         f"stop-deploy {target}",
+        f"close-output {target}",
+        f"gossip-cancel {either} {POOLS[0]}",
     )
     if is_aimed:
         trigger = f"in-phase {rng.choice(list(Phase))} {round(rng.random() ** 2, 2)}"

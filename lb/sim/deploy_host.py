@@ -11,18 +11,19 @@ from random import Random
 from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.drain.deploy import deploy
 from gossip.drain.direct import query_recipients
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView
-from gossip.errors import LocalProtocolError
+from gossip.drain.holds import Phase, holds_in
+from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
+from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.effects import QueryAnswered
 from gossip.serf.queries import QueryRequest
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
     from collections import deque
-    from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+    from collections.abc import Callable, Collection, Coroutine, Generator, Mapping, Sequence
 
+    from gossip.drain.host import DeployHost
     from gossip.drain.outcome import DeployOutcome, Options
     from gossip.drain.targets import Endpoint
     from gossip.serf.effects import Effect
@@ -30,11 +31,15 @@ if TYPE_CHECKING:
     from lb.sim.hold_keeper import SimulatedHoldKeeper
     from lb.sim.servers import Servers
 
+    Procedure = Callable[[DeployHost, Options], Coroutine[float, None, DeployOutcome]]
+
 MAX_BROADCAST_TIME = 0.5
 """The maximum seconds for which a change of tags blocks, while the agent gossips the change."""
 MAX_REQUEST_TIME = 0.02
 """The maximum seconds for which a change of tags blocks if it does not wait for the broadcast."""
 PROBE_TIMEOUT = 1.0
+DEATH_DELAY = 3.0
+"""Seconds for which `Release.DIES` works."""
 TERMINATED = 143
 """The exit code after SIGTERM."""
 WARNING = "warning: "
@@ -63,16 +68,22 @@ def _suspend(seconds: float) -> Generator[float, None, None]:
 
 
 class SimulatedDeploy:
-    """One ``gossip deploy`` process on the host `name`. Times are in simulated seconds."""
+    """One process on the host `name` that runs `procedure`, such as a deploy. Times are simulated."""
 
-    def __init__(self, site: Site, name: str, options: Options, command: DeployCommand) -> None:
+    def __init__(
+        self, site: Site, name: str, procedure: Procedure, options: Options, command: DeployCommand
+    ) -> None:
         self.name = name
         self.options = options
         self.on_command: Callable[[], None] = lambda: None  # called when the command starts
-        self.on_exit: Callable[[DeployOutcome], None] = lambda _: None
+        self.on_exit: list[Callable[[DeployOutcome], None]] = []
         self.is_running = True
         self.outcome: DeployOutcome | None = None  # stays None if the process is killed or finds no agent
         self.warnings: list[str] = []
+        self.started_at = site.cluster.now
+        self._has_output = True
+        self.has_seen_own_failure = False  # whether a deploy had failed on its host before its command
+        self.command_started_at: float | None = None
         self.is_command_running = False
         self.command_ended_at = 0.0
         self._cluster, self._servers, self._agents, self._log = site
@@ -84,7 +95,7 @@ class SimulatedDeploy:
         self._responses: dict[str, bytes] = {}
         self._awaited: tuple[int, Collection[str]] | None = None  # the open query's token and recipients
         self._step = 0  # a timer of an earlier step does nothing
-        self._procedure = deploy(self, options)
+        self._procedure = procedure(self, options)
 
     def __str__(self) -> str:
         """Return the deploy's name for the log."""
@@ -100,6 +111,10 @@ class SimulatedDeploy:
         """End the process as SIGKILL does. Its command keeps running."""
         self.is_running = False
         self._agents[self.name].owners.discard(self.options.id)
+
+    def close_output(self) -> None:
+        """Close the ssh connection that has started the process."""
+        self._has_output = False
 
     def terminate(self) -> None:
         """Handle SIGTERM: pass the signal on to the command if that is running, or else clean up."""
@@ -128,8 +143,9 @@ class SimulatedDeploy:
         except StopIteration as end:
             self.kill()
             self.outcome = end.value
-            self.on_exit(end.value)
-        except (AgentLostError, Interrupted) as error:
+            for callback in self.on_exit:
+                callback(end.value)
+        except (AgentLostError, ConfigError, Interrupted) as error:
             self.log(f"failed: {error}")
             self.kill()
         else:
@@ -179,6 +195,10 @@ class SimulatedDeploy:
             each.name: MemberView(each.name, each.status.name.lower(), each.tags, each.address.host)
             for each in self._connected().node.members()
         }
+        if self.command_started_at is None:
+            self.has_seen_own_failure |= any(
+                h.phase is Phase.FAILED for h in holds_in(members[self.name].tags)
+            )
         return ClusterView(members.pop(self.name), list(members.values()), self._connections)
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
@@ -220,25 +240,30 @@ class SimulatedDeploy:
         self._connected()
         return self._responses
 
-    async def probe(self, endpoint: Endpoint, check: str) -> str:
-        """Return why `endpoint` is not ready, or ""."""
+    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+        """Return whether `endpoint` is ready."""
         process = self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1])
         if process is not None and check and process.release is Release.HANG:
             await _suspend(PROBE_TIMEOUT)
-            return "no response"
-        return "" if process is not None else "connection refused"
+            return ProbeResult("no response")
+        return ProbeResult("" if process is not None else "connection refused")
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the process that listens at `endpoint`, or an empty tuple."""
         return self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1], ())
 
-    def start_command(self) -> None:
+    def is_output_closed(self) -> bool:
+        """Return whether the ssh connection has closed."""
+        return not self._has_output
+
+    def start_command(self) -> str:
         """Start the command. It outlives this process."""
-        self.is_command_running = True
+        self.is_command_running, self.command_started_at = True, self._cluster.now
         self.on_command()
         schedule, duration = self._cluster.schedule, self._command.duration
         schedule.at(schedule.now + duration / 2, self._replace_server)
         schedule.at(schedule.now + duration, partial(self._end_command, 0))
+        return ""
 
     async def wait_for_command(self, seconds: float) -> int | None:
         """Return the command's exit code, or None if it is still running after `seconds`."""
@@ -264,6 +289,13 @@ class SimulatedDeploy:
             self._servers.listen(host)
             for process in self._servers.ports_of(host).values():
                 process.release = self._command.release
+            if self._command.release is Release.DIES:
+                self._cluster.schedule.at(self._cluster.now + DEATH_DELAY, self._die)
+
+    def _die(self) -> None:
+        host = self._cluster.hosts[self.name]
+        if any(process.release is Release.DIES for process in self._servers.ports_of(host).values()):
+            self._servers.stop(host)
 
     def _end_command(self, exit_code: int) -> None:
         if self.is_command_running:

@@ -9,12 +9,12 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NoReturn
 
-from gossip.drain.holds import holds_in
+from gossip.drain.holds import RELEASE_SEPARATOR, holds_in
 from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
-from lb.drain.turn_report import ABSENT_TIME
+from lb.drain.backend_hosts import ABSENT_TIME
 from lb.sim.balancer import PLAN
 from lb.sim.roles import BACKEND, POOL
 
@@ -30,8 +30,12 @@ NO_REQUEST = "no request reaches a service while its deploy's command runs, unle
 FRESH_CHECK = (
     "exit code 0 implies a health check after the command, at every load balancer that is not absent"
 )
-MAX_UNAVAILABLE = "at most max_unavailable commands run while the cluster is connected"
+MAX_UNAVAILABLE = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
 NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
+LATER_WINS = "on one host, no command starts after the command of a later deploy"
+CONTAINED = "a release that cannot start reaches at most max_unavailable hosts"
+START_TIME = 12.0
+"""Seconds that a deploy may need to publish its hold. Deploys that start closer together have no order."""
 
 _NO_BALANCER = "this agent knows no load balancer"
 _ABSENT = r"going on without load balancer .*\b{} \(|" + _NO_BALANCER
@@ -86,12 +90,28 @@ class DeployCheck:
         running = [d for d in self._deploys if d.is_command_running and d.is_running and d.name in peers]
         if len({each.name for each in running}) < len(running):
             self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
+        for other in self._deploys:
+            has_run = other.name == deploy.name and other.command_started_at is not None
+            if has_run and other.started_at > deploy.started_at + START_TIME:
+                self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
         for name in self._balancers:
-            connected = [
-                d for d in running if not _has_warned(d, _ABSENT, name) and (name, d) not in self._lost
-            ]
+            connected = [each for each in running if self._needs_turn(each, name)]
             if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
                 self._fail(MAX_UNAVAILABLE, f"{name} has allowed {', '.join(map(str, connected))}")
+
+    def _needs_turn(self, deploy: SimulatedDeploy, balancer: str) -> bool:
+        """Return whether `balancer` is in contact with `deploy`, and had its host in rotation."""
+        if _has_warned(deploy, _ABSENT, balancer) or (balancer, deploy) in self._lost:
+            return False
+        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.name, -1.0)
+        return down_at < deploy.started_at and not deploy.has_seen_own_failure
+
+    def expect_reached(self, release: str, *, at_most: int) -> None:
+        """Check on how many hosts the command of the release with this name has run."""
+        deploys = (each for each in self._deploys if each.options.id.endswith(RELEASE_SEPARATOR + release))
+        hosts = sorted({each.name for each in deploys if each.command_started_at is not None})
+        if len(hosts) > at_most:
+            self._fail(CONTAINED, f"{release} has reached {', '.join(hosts)}")
 
     def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
         """Check the outcome of `deploy`."""

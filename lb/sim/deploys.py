@@ -5,11 +5,15 @@
 
 from __future__ import annotations
 
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.drain.holds import Phase
+from gossip.drain.cancel import cancel
+from gossip.drain.deploy import deploy as run_deploy
+from gossip.drain.holds import Phase, Target
 from gossip.drain.outcome import Options
+from gossip.drain.releases import deploy_id
 from gossip.sim.cluster import NO_HOST
 from gossip.sim.executor import BLOCKED
 from gossip.sim.network import NetworkFault
@@ -19,9 +23,9 @@ from lb.sim.hold_keeper import SimulatedHoldKeeper
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
-    from collections import deque
     from collections.abc import Mapping, Sequence
 
+    from gossip.drain.outcome import DeployOutcome
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
@@ -38,6 +42,14 @@ LONG_DRAIN_TIMEOUT = 60.0
 SOAK_TIME = 5.0
 DEPLOYING_HOST = "@"
 """In the command of ``in-phase``, this stands for the host whose hold has entered the phase."""
+NAMED = "as="
+"""The prefix of the flag that stands for ``--release``."""
+_INTERRUPTIONS = {
+    "close-output": SimulatedDeploy.close_output,
+    "kill-deploy": SimulatedDeploy.kill,
+    "stop-deploy": SimulatedDeploy.terminate,
+}
+_NO_COMMAND = DeployCommand(Release.GOOD, 0.0, 0.0)
 
 
 class Deploys:
@@ -47,6 +59,7 @@ class Deploys:
         self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer], log: deque[str]
     ) -> None:
         self.started_so_far: list[SimulatedDeploy] = []
+        self._cancels: list[SimulatedDeploy] = []
         self._agents: dict[str, SimulatedHoldKeeper] = {}
         self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
         self._site = Site(cluster, servers, self._agents, log)
@@ -59,29 +72,43 @@ class Deploys:
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Pass the effects of an agent to the deploys on its host."""
-        for deploy in self._running_on(host.name):
-            deploy.observe(effects)
+        for process in (*self.started_so_far, *self._cancels):
+            if process.name == host.name and process.is_running:
+                process.observe(effects)
 
     def handle_event(self, what: str) -> None:
         """Run the scenario event `what` if it concerns deploys. Ignore any other event."""
         actor, *words = what.split()
-        match words if actor == NO_HOST else ():
-            case ["gossip-deploy", name, release, duration, startup_time, *flags]:
-                self._start(
-                    name, DeployCommand(Release(release), float(duration), float(startup_time)), flags
-                )
-            case ["kill-deploy", name]:
+        if actor == NO_HOST:
+            self._handle_process_command(words)
+            self._handle_site_command(words)
+
+    def _handle_process_command(self, words: Sequence[str]) -> None:
+        match words:
+            case ["gossip-deploy", name, *arguments]:
+                self._start(name, arguments)
+            case ["rollout", names, slots, retries, *arguments]:
+                jobs = deque((name, int(retries)) for name in names.split(","))
+                for _ in range(int(slots)):
+                    self._start_job(jobs, arguments)
+            case ["gossip-cancel", name, service]:
+                options = Options(id=f"c{len(self._cancels)}", services=(Target(service),))
+                self._cancels.append(SimulatedDeploy(self._site, name, cancel, options, _NO_COMMAND))
+                self._cancels[-1].resume()
+            case ["close-output" | "kill-deploy" | "stop-deploy" as verb, name]:
                 for deploy in self._running_on(name)[:1]:
-                    deploy.kill()
-            case ["stop-deploy", name]:
-                for deploy in self._running_on(name)[:1]:
-                    deploy.terminate()
+                    _INTERRUPTIONS[verb](deploy)
+
+    def _handle_site_command(self, words: Sequence[str]) -> None:
+        match words:
             case ["in-phase", phase, delay, *command]:
                 self._triggers.append((Phase(phase), float(delay), " ".join(command)))
             case ["isolate", name, duration]:
                 self._isolate(name, float(duration))
             case ["expect-deploys", "ended" | "succeeded" as state]:
                 self.check.expect_ended(must_succeed=state == "succeeded")
+            case ["expect-reached", release, hosts]:
+                self.check.expect_reached(release, at_most=int(hosts))
 
     def _trigger(self, name: str, entered: Phase) -> None:
         """Schedule the commands that wait for the phase which a hold of the host `name` has `entered`."""
@@ -102,17 +129,35 @@ class Deploys:
     def _running_on(self, name: str) -> list[SimulatedDeploy]:
         return [deploy for deploy in self.started_so_far if deploy.name == name and deploy.is_running]
 
-    def _start(self, name: str, command: DeployCommand, flags: Sequence[str]) -> None:
+    def _start_job(self, jobs: deque[tuple[str, int]], arguments: Sequence[str]) -> None:
+        """Use one slot of a runner that ignores failures. Each job is a host and its remaining retries."""
+        if not jobs:
+            return
+        name, retries = jobs.popleft()
+
+        def start_next(outcome: DeployOutcome) -> None:
+            if outcome.exit_code and retries:
+                jobs.appendleft((name, retries - 1))
+            self._start_job(jobs, arguments)
+
+        self._start(name, arguments).on_exit.append(start_next)
+
+    def _start(self, name: str, arguments: Sequence[str]) -> SimulatedDeploy:
+        behaviour, duration, startup_time, *flags = arguments
+        command = DeployCommand(Release(behaviour), float(duration), float(startup_time))
+        release = next((flag.removeprefix(NAMED) for flag in flags if flag.startswith(NAMED)), None)
         options = Options(
-            id=f"d{len(self.started_so_far)}",
+            id=deploy_id(f"d{len(self.started_so_far)}", release),
+            force="force" in flags,
             drain_timeout=LONG_DRAIN_TIMEOUT if "patient" in flags else STEP_TIMEOUT,
             up_timeout=STEP_TIMEOUT,
-            check="/health" if "check" in flags else "",
+            check=("/health",) if "check" in flags else (),
             soak=SOAK_TIME if "soak" in flags else 0.0,
         )
-        deploy = SimulatedDeploy(self._site, name, options, command)
+        deploy = SimulatedDeploy(self._site, name, run_deploy, options, command)
         deploy.on_command = partial(self.check.note_command, deploy)
-        deploy.on_exit = partial(self.check.note_exit, deploy)
+        deploy.on_exit.append(partial(self.check.note_exit, deploy))
         self.started_so_far.append(deploy)
         self._site.servers.deployed.add(name)
         deploy.resume()
+        return deploy

@@ -17,9 +17,8 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING
 
-from lb.haproxy.config.parser import ServerName
 from lb.policy.health import Health
-from lb.policy.usage import ServerUsage, Traffic, Usage
+from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.sim.servers import ConnectFailure, Release, ServerProcess
 
 if TYPE_CHECKING:
@@ -46,6 +45,13 @@ CHANGE_DELAY = 0.05
 STOPPED, CUT_OFF, WRONG = "HAProxy was stopped", "502: cut off", "answered by a server of another backend"
 RESTART_TIME = 0.3
 """Seconds for which HAProxy is unavailable during a restart."""
+SERVER_TIMEOUT = 10.0
+"""Seconds after which a request to a server that hangs gets a 504."""
+_CHECK_STATES = {
+    None: CheckState.PASSED,
+    ConnectFailure.REFUSED: CheckState.REFUSED,
+    ConnectFailure.SILENT: CheckState.UNREACHABLE,
+}
 
 
 class SimulatedRequest:
@@ -96,6 +102,7 @@ class WorkerServer:
     """One server of a worker, with its health check state."""
 
     __slots__ = (
+        "check_state",
         "errors",
         "health",
         "in_flight",
@@ -119,6 +126,7 @@ class WorkerServer:
         self.is_drained = False
         self.is_disabled = False  # in maintenance
         self.is_checking = False
+        self.check_state = CheckState.PENDING
         self.health = Health.UNKNOWN if is_up else Health.DOWN
         self.streak = 0  # consecutive checks that contradict `is_up`
         self.errors = 0  # consecutive failed connections
@@ -150,6 +158,7 @@ class WorkerServer:
 
     def record_check(self, failure: ConnectFailure | None) -> None:
         """Record the result of a health check. `failure` is None if the check passed."""
+        self.check_state = _CHECK_STATES[failure]
         contradicts = self.is_up is (failure is not None)
         self.streak = self.streak + 1 if contradicts else 0
         if contradicts and (self.is_unchecked or self.streak >= (FALL if self.is_up else RISE)):
@@ -173,28 +182,36 @@ class WorkerServer:
 
     @property
     def reported_health(self) -> Health:
-        """The server's health, as `lb.haproxy.api.statistics` would report it."""
+        """The server's health, as `lb.haproxy.balancer` would report it."""
         if not self.is_drained:
             return self.health
         return {Health.UP: Health.DRAINED, Health.UNKNOWN: Health.IDLE}.get(self.health, self.health)
 
-    def usage(self, old_requests: int) -> ServerUsage:
-        """Return the server's usage, as `lb.haproxy.balancer` would report it."""
-        traffic = Traffic.DOWN if not self.is_up else Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
-        return ServerUsage(
-            Traffic.MAINTENANCE if self.is_disabled else traffic,
-            self.in_flight,
-            old_requests,
-            self.responses,
+    @property
+    def traffic(self) -> Traffic:
+        """Whether the server gets new requests, or why it does not."""
+        if self.is_disabled:
+            return Traffic.MAINTENANCE
+        if not self.is_up:
+            return Traffic.DOWN
+        return Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
+
+    def view(self, old_requests: int) -> ServerView:
+        """Return the server as `lb.haproxy.balancer` would report it."""
+        is_changing, reason = self.streak > 0, self.health.value
+        check = Check(
+            self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
+        )
+        return ServerView(
+            self.traffic,
+            self.reported_health,
+            check,
+            self.line.address,
+            requests=self.in_flight,
+            responses=self.responses,
             errors=self.server_errors,
-            health=self.reported_health,
-            status=self.health.value,
-            address=self.line.address,
-            is_checked=True,
-            has_http_check=True,
+            old_requests=old_requests,
             check_interval=INTER,
-            is_checking=self.is_checking,
-            is_failing=self.is_up and self.streak > 0,
         )
 
 
@@ -226,6 +243,8 @@ class SimulatedHAProxy:
         self.on_request: Callable[[Server], None] = lambda _: None  # called when a server is sent a request
         # address -> when the latest health check that passed there began
         self.passed_check_at: dict[SocketAddress, float] = {}
+        self.reported_down_at: dict[str, float] = {}  # by member: when a view last had its server DOWN
+        self._workers_started = 0
         self._disabled: frozenset[ServerKey] = frozenset()  # as in the state file
         self._schedule = schedule
         self._rng = rng
@@ -260,17 +279,20 @@ class SimulatedHAProxy:
             if s.key in found and found[s.key].address == (s.host, s.port)
         }
 
-    def usage(self) -> Usage | None:
-        """Return the usage of all servers, or None while HAProxy is not running."""
+    def view(self, taken_at: float) -> WorkerView | None:
+        """Return all servers, or None while HAProxy is not running. `taken_at` is the caller's time."""
         if self._worker is None:
             return None
         self._old = [worker for worker in self._old if worker.requests]
         old = Counter[ServerName]()
         for worker in self._old:
             old.update({name: server.in_flight for name, server in worker.table().items()})
-        found = {name: ServerUsage(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
-        found |= {name: server.usage(old[name]) for name, server in self._worker.table().items()}
-        return {(name.backend, name.server): each for name, each in found.items()}
+        found = {name: ServerView(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
+        for name, server in self._worker.table().items():
+            found[name] = server.view(old[name])
+            if found[name].is_down:
+                self.reported_down_at[server.line.member] = self._schedule.now
+        return WorkerView(WorkerIdentity(self._workers_started, 0), taken_at, found)
 
     def is_disabled(self, member: str) -> bool:
         """Return whether a server of `member` is in maintenance."""
@@ -358,6 +380,7 @@ class SimulatedHAProxy:
             self._schedule.at(self._schedule.now + RESTART_TIME, self._start)
 
     def _start(self) -> None:
+        self._workers_started += 1
         self._worker = worker = SimulatedWorker(
             {server.key: WorkerServer(server, is_up=True) for server in self._configured}
         )
@@ -439,7 +462,8 @@ class SimulatedHAProxy:
             request.is_stray = not worker.has_drains
             process.on_death[request] = partial(self._lost, request, worker, server, request.tries)
             finish = partial(self._finish, request, worker, server, process, address, request.tries)
-            self._schedule.at(now + request.duration, finish)
+            duration = SERVER_TIMEOUT if process.release is Release.STALLS else request.duration
+            self._schedule.at(now + duration, finish)
         else:
             wait = CONNECT_TIMEOUT if process is ConnectFailure.SILENT else 0.0
             self._schedule.at(now + wait, partial(self._refused, request, worker, server, process))
@@ -474,7 +498,7 @@ class SimulatedHAProxy:
         del process.on_death[request]
         server.in_flight -= 1
         server.responses += 1
-        server.server_errors += process.release is Release.ERRORS
+        server.server_errors += process.release.fails(is_idempotent=request.is_idempotent)
         self._end(request, worker, "" if process.backend == request.backend else WRONG)
 
     def _lost(

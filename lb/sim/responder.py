@@ -1,4 +1,4 @@
-"""The simulator's counterpart of `lb.drain.responder`: passes Serf queries to the real `DrainQueries`."""
+"""Runs the real `DrainQueries` of one load balancer on virtual time, as `lb.drain.responder` does on Trio."""
 
 from __future__ import annotations
 
@@ -8,52 +8,91 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryReceived
 from gossip.sim.host import PauseMode
-from lb.drain.open_queries import QUERY_NAMES, DrainQueries
+from lb.drain.open_queries import DrainQueries
+from lb.policy.error_rate import ErrorRates
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from gossip.serf.effects import Effect
+    from gossip.serf.queries import IncomingQuery
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
+    from lb.drain.open_queries import PendingResponse
     from lb.policy.reconciler import Reconciler
+    from lb.policy.view import Servers
     from lb.sim.haproxy import SimulatedHAProxy
+
+IDLE_INTERVAL = 1.0
+"""Seconds between two readings of the error counters while no query is open."""
 
 
 class SimulatedResponder:
-    """Answers the queries that reach the load balancer on `host`, until its process stops."""
+    """Answers the queries that reach the load balancer on `host`, until its process stops.
+
+    `on_leave` gets each response to a leave, because the simulator sends those queries past the network.
+    """
 
     def __init__(
-        self, cluster: Cluster, host: Host, decisions: Reconciler, haproxy: SimulatedHAProxy
+        self,
+        cluster: Cluster,
+        host: Host,
+        decisions: Reconciler,
+        haproxy: SimulatedHAProxy,
+        on_leave: Callable[[PendingResponse], None],
     ) -> None:
         self._cluster = cluster
         self._host = host
         self._node = host.node
         self._decisions = decisions
         self._haproxy = haproxy
-        self._queries = DrainQueries(decisions, cluster.now + host.offset)
+        self._on_leave = on_leave
+        self._error_rates = ErrorRates()
+        self._queries = DrainQueries(decisions, self._error_rates, self._now)
         self._is_polling = False
+        self._read_counters()
+
+    @property
+    def _now(self) -> float:
+        return self._cluster.now + self._host.offset
 
     def observe(self, effects: Sequence[Effect]) -> None:
-        """Take the queries among the agent's effects."""
-        for query in (effect.query for effect in effects if isinstance(effect, QueryReceived)):
-            if query.name in QUERY_NAMES and self._decisions.member(query.source_node) is not None:
-                self._queries.add(query, self._host.local_time(self._cluster.now))
-                if not self._is_polling:
-                    self._is_polling = True
-                    self._cluster.schedule.at(self._cluster.now, self._poll)
+        """Take the agent's effects."""
+        self._queries.observe(effects, self._now)
+        for effect in effects:
+            if isinstance(effect, QueryReceived):
+                self.receive(effect.query)
+
+    def receive(self, query: IncomingQuery) -> None:
+        """Take one query."""
+        self._queries.add(query, self._decisions.member(query.source_node), self._now)
+        if not self._is_polling:
+            self._is_polling = True
+            self._cluster.schedule.at(self._cluster.now, self._poll)
+
+    def _read(self) -> Servers | None:
+        if (view := self._haproxy.view(self._now)) is None:
+            return None
+        self._error_rates.observe(view)
+        return view.servers
+
+    def _read_counters(self) -> None:
+        if self._host.node is self._node:
+            self._read()
+            self._cluster.schedule.at(self._cluster.now + IDLE_INTERVAL, self._read_counters)
 
     def _poll(self) -> None:
         host, node = self._host, self._host.node
         self._is_polling = not self._queries.is_empty
         if node is None or node is not self._node or not self._is_polling:
             return
-        now = host.local_time(self._cluster.now)
         if host.stall is PauseMode.NONE:
-            usage = self._haproxy.usage() if self._queries.needs_usage else None
-            for response in self._queries.respond(usage, now):
+            for response in self._queries.respond(self._read(), self._now):
+                if response.leave is not None:
+                    self._on_leave(response)
+                    continue
                 for query in response.queries:
                     with suppress(LocalProtocolError):  # this query has timed out
-                        node.respond(query, response.payload, now)
-            self._cluster.driver.flush(host)
-        self._cluster.schedule.at(self._cluster.now + self._queries.poll_interval(now), self._poll)
+                        node.respond(query, response.payload, host.local_time(self._cluster.now))
+                self._cluster.driver.flush(host)
+        self._cluster.schedule.at(self._cluster.now + self._queries.poll_interval(self._now), self._poll)

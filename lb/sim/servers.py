@@ -42,6 +42,15 @@ class Release(StrEnum):
     CRASH = "crash"  # exits before it listens
     HANG = "hang"  # listens, but responds to no request and to no health check
     ERRORS = "errors"  # passes its health check, and responds to requests with 500
+    DROPS = "drops"  # passes its health check, and drops every POST, so that the client gets 502
+    STALLS = "stalls"  # passes its health check, and responds to no request, so that the client gets 504
+    DIES = "dies"  # works for a few seconds, and then exits
+
+    def fails(self, *, is_idempotent: bool) -> bool:
+        """Return whether the client of a request that reaches this release gets a 5xx."""
+        if self is Release.DROPS:
+            return not is_idempotent
+        return self in (Release.ERRORS, Release.STALLS)
 
 
 class ServerProcess:

@@ -40,11 +40,6 @@ def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
     return with_holds(restored, holds) if holds else restored
 
 
-def read_holds(path: Path) -> list[Hold]:
-    """Return the saved holds that still apply."""
-    return holds_in(restore_tags(path, {}))
-
-
 def _read(path: Path) -> tuple[dict[str, str], bool]:
     """Return the saved tags, and whether they are of this boot. A missing or damaged file has no tags."""
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError):

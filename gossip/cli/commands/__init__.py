@@ -21,6 +21,7 @@ COMMAND_TABLE: CommandTable = {
     },
     "Deploy": {
         "deploy": "Drain this host, run a command, and undrain",
+        "cancel": "Cancel the waiting deploys of a service",
         "drain": "Stop traffic to this host",
         "undrain": "Resume traffic to this host",
         "weight": "Show or change this host's share of the traffic",
@@ -53,7 +54,7 @@ COMMAND_TABLE: CommandTable = {
         "version": "Show the program and protocol versions",
     },
 }
-_SHARED_MODULES = {"drain": "deploy", "undrain": "deploy"}
+_SHARED_MODULES = {"cancel": "deploy", "drain": "deploy", "undrain": "deploy"}
 
 COMMANDS = {
     name: f"{__name__}.{_SHARED_MODULES.get(name, name).replace('-', '_')}"

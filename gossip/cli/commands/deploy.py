@@ -1,4 +1,4 @@
-"""``gossip deploy``, ``drain`` and ``undrain``: the flags. `gossip.drain` has the procedures."""
+"""``gossip deploy``, ``cancel``, ``drain`` and ``undrain``: the flags. `gossip.drain` has the procedures."""
 
 import os
 from collections.abc import Callable, Coroutine, Sequence
@@ -31,12 +31,13 @@ def _duration(_ctx: click.Context, param: click.Parameter, text: str) -> float:
         raise click.BadParameter(str(error), param=param) from None
 
 
-def _check(_ctx: click.Context, param: click.Parameter, text: str) -> str:
-    is_plain = text.isascii() and text.isprintable() and not set(" []") & set(text)
-    if text and not (is_plain and text.startswith(("/", "http://")) and not text.startswith("//")):
-        advice = "write a path such as /health, or http://HOST/PATH to send that Host header"
-        raise click.BadParameter(f"{text[:70]!r}: {advice}", param=param)
-    return text
+def _checks(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -> tuple[str, ...]:
+    for text in filter(None, texts):
+        is_plain = text.isascii() and text.isprintable() and not set(" []") & set(text)
+        if not is_plain or not text.startswith(("/", "http://")) or text.startswith("//"):
+            advice = "write a path such as /health, or http://HOST/PATH to send that Host header"
+            raise click.BadParameter(f"{text[:70]!r}: {advice}", param=param)
+    return tuple(filter(None, texts))
 
 
 def _duration_option(name: str, default: str, text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
@@ -46,7 +47,7 @@ def _duration_option(name: str, default: str, text: str) -> Callable[[Callable[P
 
 
 def common_options(command: Callable[P, R]) -> Callable[P, R]:
-    """Add the flags that all three commands have."""
+    """Add the flags that deploy, drain and undrain share."""
     service = click.option(
         "--service",
         metavar="NAME[=PORT]",
@@ -65,7 +66,7 @@ def common_options(command: Callable[P, R]) -> Callable[P, R]:
 drain_timeout = _duration_option(
     "--drain-timeout",
     "60s",
-    "How long to wait for requests in flight. Requests that last longer are aborted.",
+    "How long to wait for requests in flight. After that, the command goes on with a warning.",
 )
 up_timeout = _duration_option(
     "--up-timeout", "120s", "How long to wait until every load balancer uses the services again."
@@ -73,17 +74,17 @@ up_timeout = _duration_option(
 check_option = click.option(
     "--check",
     metavar="PATH",
-    default="",
-    callback=_check,
-    help="A service gets traffic only after GET PATH returns 2xx or 3xx. "
-    "Write http://HOST/PATH to send that Host header.",
+    multiple=True,
+    callback=_checks,
+    help="A service gets traffic only after GET PATH returns 2xx, or 3xx with a warning. The request has the "
+    "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable.",
 )
 
 
 @documented(
-    "gossip deploy --check /health -- systemctl restart shop",
+    "gossip deploy --release v42 --check /health -- systemctl restart shop",
     "# All hosts at once: they take turns, and stop at the first failure.",
-    "pssh -t 0 -h hosts gossip deploy --soak 30s -- ./release.sh",
+    "pssh -t 0 -h hosts gossip deploy --release v42 --soak 30s -- ./release.sh v42",
     exit_codes={
         0: "COMMAND succeeded, and every load balancer has checked the services again.",
         1: "The agent cannot be reached. Also, COMMAND's own exit code is passed on.",
@@ -93,6 +94,12 @@ check_option = click.option(
 )
 @click.command(cls=SerfCommand, context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.option(
+    "--release",
+    metavar="NAME",
+    help="The name of what COMMAND installs. Once it has taken out max_unavailable hosts, its deploys stop.",
+)
+@click.option("--force", is_flag=True, help="Deploy even if the release has been stopped.")
 @check_option
 @_duration_option(
     "--soak", "0s", "Watch the new release for this long, and drain it if it has more 5xx than its peers."
@@ -110,6 +117,28 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
     from gossip.drain.deploy import deploy  # `gossip --help` must not pay for these imports
 
     return _run(deploy, flags, command)
+
+
+@documented(
+    "gossip cancel shop",
+    exit_codes={
+        0: "The waiting deploys have ended, or there were none.",
+        124: "A load balancer did not confirm that, or is too old to cancel deploys.",
+    },
+)
+@click.command(cls=SerfCommand)
+@click.argument("service")
+@format_option
+@agent_options
+def cancel(*, service: str, **flags: Any) -> int:  # noqa: ANN401
+    """Cancel the waiting deploys of SERVICE on all hosts. Run this on any member.
+
+    A deploy whose command has started finishes. A deploy that starts later is not cancelled, so also stop the
+    script or job that starts the deploys.
+    """
+    from gossip.drain.cancel import cancel
+
+    return _run(cancel, flags | {"service": [service]})
 
 
 @documented(
@@ -132,16 +161,24 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
 
 @documented(
     "gossip undrain --service shop",
-    exit_codes={124: "A service is not ready, or a load balancer does not use it."},
+    exit_codes={
+        0: "This host drains the services no longer. The last line says if 'gossip-lb drain' still does.",
+        124: "A service is not ready, or a load balancer did not confirm a new health check.",
+    },
 )
 @click.command(cls=SerfCommand)
 @check_option
-@click.option("--force", is_flag=True, help="Also end the hold of a deploy that is still running.")
+@click.option(
+    "--force", is_flag=True, help="Also cancel this host's waiting deploys, and undrain during a running one."
+)
 @click.option("--keep-failed", is_flag=True, help="Leave a service drained if its deploy has failed.")
 @up_timeout
 @common_options
 def undrain(**flags: Any) -> int:  # noqa: ANN401
-    """Put this host's services back into rotation, after 'gossip drain' or a failed deploy."""
+    """Put this host's services back into rotation, after 'gossip drain' or a failed deploy.
+
+    To end a 'gossip-lb drain', run 'gossip-lb undrain NAME' on a load balancer.
+    """
     from gossip.drain.manual import undrain
 
     main_pid = os.environ.get("MAINPID", "")  # set by systemd for ExecStartPost
@@ -159,19 +196,21 @@ def _run(
     from gossip.drain.holds import holds_in
     from gossip.drain.host import AgentLostError, Interrupted
     from gossip.drain.outcome import Options
+    from gossip.drain.releases import deploy_id
     from gossip.drain.targets import all_targets, parse_target
 
     agent = flags.pop("rpc_addr"), flags.pop("rpc_auth")
     wants_json = flags.pop("output_format") == "json"
     services = tuple(map(parse_target, flags.pop("service")))
-    options = Options(id=os.urandom(ID_BYTES).hex(), services=services, **flags)
+    hold_id = deploy_id(os.urandom(ID_BYTES).hex(), flags.pop("release", None))
+    options = Options(id=hold_id, services=services, **flags)
     with connected(*agent, doing="asking for the services") as client:
         tags = client.stats().get("tags", {})
     outer = [hold for hold in holds_in(tags) if hold.id == os.environ.get(DEPLOY_VARIABLE)]
     wanted = services or all_targets(tags, options.role_tag)
     if command and outer and outer[0].overlaps(wanted):
         if not all(map(outer[0].includes, wanted)):
-            raise ConfigError(f"the outer deploy holds only {outer[0].services}: give it all the services")
+            raise ConfigError(f"the outer deploy covers only {outer[0].services}: give it all the services")
         return _run_nested(command)
     child = ChildCommand(command, options.id, keeps_stdout_clean=wants_json) if command else None
     host = RealHost(agent, options.id, child, service_pid)
@@ -189,9 +228,9 @@ def _run(
 
 def _run_nested(command: Sequence[str]) -> int:
     """Run the command of a deploy inside another deploy, which it would otherwise wait for forever."""
-    from gossip.cli.child_command import NOT_RUN
+    from gossip.drain.outcome import NOT_RUN
 
-    report_progress("an outer deploy already holds these services: only running the command")
+    report_progress("an outer deploy has already drained these services: only running the command")
     try:
         os.execvp(command[0], list(command))  # noqa: S606
     except OSError as error:

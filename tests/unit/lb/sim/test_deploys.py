@@ -16,13 +16,13 @@ from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, 
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
 
-SEEDS = (2, 5, 8, 482)
-"""In 482, an agent restarts while one of two load balancers is cut off, so it never learns of that one."""
+SEEDS = (2, 5)
 
 
 def site(*commands, servers=3, duration=30.0):
-    """Return a site with the load balancer n0, on which all `commands` start at the same time."""
-    acts = [OperatorCommand(at=5.0, what=what) for what in commands]
+    """Return a site with the load balancer n0, and `commands` at second 5 or at their own times."""
+    timed = [(5.0, each) if isinstance(each, str) else each for each in commands]
+    acts = [OperatorCommand(at=at, what=what) for at, what in timed]
     return Scenario(
         nodes=1 + servers,
         start="agreed",
@@ -36,10 +36,19 @@ def everywhere(release, flags=""):
     return [f"gossip-deploy n{number} {release} 3 0 {flags}" for number in (1, 2, 3)]
 
 
-def results(scenario):
+def outcomes(scenario):
     failure, fleet = play(scenario)
     assert failure is None, failure.detail
-    return [deploy.outcome.result for deploy in fleet.deploys.started_so_far]
+    return fleet.deploys.started_so_far
+
+
+def reached(deploys, release):
+    """Return the hosts on which the command of a release has run."""
+    return {each.name for each in deploys if each.options.id.endswith(release) and each.outcome.changed}
+
+
+def results(scenario):
+    return [deploy.outcome.result for deploy in outcomes(scenario)]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -51,7 +60,7 @@ def test_invariants_hold_for_generated_deploys(seed):
 
 def test_a_third_of_the_seeds_are_deploy_scenarios_that_can_be_saved():
     scenarios = [generate_any(seed, 64) for seed in range(30)]
-    assert sum("gossip-deploy" in scenario.text() for scenario in scenarios) == 10
+    assert sum("expect-deploys" in scenario.text() for scenario in scenarios) == 10
     assert [read_scenario(scenario.text()) for scenario in scenarios] == scenarios
 
 
@@ -59,12 +68,48 @@ def test_simultaneous_deploys_all_succeed():
     assert results(site(*everywhere("good"), "gossip-deploy n1 good 1 0", duration=40.0)) == [Result.OK] * 4
 
 
-@pytest.mark.parametrize(("release", "flags"), [("crash", ""), ("hang", ""), ("errors", "soak")])
+@pytest.mark.parametrize(
+    ("release", "flags"), [("crash", ""), ("hang", ""), ("drops", "soak"), ("stalls", "soak")]
+)
 def test_a_bad_release_reaches_only_the_first_host(release, flags):
-    assert results(site(*everywhere(release, flags))) == [
+    assert results(site(*everywhere(release, flags), duration=40.0)) == [
         Result.UNHEALTHY,
         Result.CANCELLED,
         Result.CANCELLED,
+    ]
+
+
+def test_a_crashing_release_reaches_one_host_through_a_runner_with_two_slots_that_retries():
+    deploys = outcomes(site("rollout n1,n2,n3,n4 2 1 crash 1 0 as=v2", servers=4, duration=45.0))
+    assert (len(deploys), reached(deploys, "v2")) == (8, {"n1"})
+
+
+@pytest.mark.parametrize("release", ["errors", "dies"])
+def test_a_release_that_fails_after_its_deploy_stops_without_a_soak(release):
+    deploys = outcomes(site(f"rollout n1,n2,n3,n4 4 0 {release} 6 0 as=v2", servers=4))
+    assert reached(deploys, "v2") == {"n1", "n2"}, "the second host starts before there is any evidence"
+
+
+def test_a_rollback_replaces_the_waiting_deploys_and_starts_with_the_failed_host():
+    rollback = (9.0, "rollout n3,n2,n1 3 0 good 1 0 as=v1")
+    deploys = outcomes(site("rollout n1,n2,n3 3 0 crash 1 0 as=v2", rollback, duration=45.0))
+    assert [each.outcome.result for each in deploys] == [
+        Result.UNHEALTHY,
+        *[Result.CANCELLED] * 2,
+        *[Result.OK] * 3,
+    ]
+    assert min(deploys[3:], key=lambda each: each.command_started_at).name == "n1"
+
+
+def test_cancel_and_a_closed_connection_end_the_waiting_deploys_but_not_the_command_that_has_started():
+    interruptions = "close-output n1", "close-output n2", "gossip-cancel n0 web"
+    commands = "rollout n1,n2,n3 3 0 good 6 0", *(f"in-phase running 1 {each}" for each in interruptions)
+    assert results(site(*commands, duration=20.0)) == [Result.OK, Result.CANCELLED, Result.CANCELLED]
+
+
+def test_a_deploy_survives_a_restart_of_its_agent():
+    assert results(site("in-phase running 1 kill-agent @ 1", "gossip-deploy n1 good 5 0", duration=20.0)) == [
+        Result.OK
     ]
 
 

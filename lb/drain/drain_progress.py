@@ -1,0 +1,116 @@
+"""Decides whether a member's servers are drained, for deploys, drains and leaves alike. No I/O.
+
+The policy (`lb.policy.rules`) drains the servers. This module only judges what the load balancer shows. The
+first of these rules that applies decides:
+
+1. `Verdict.PENDING`: the policy's decision has not taken effect.
+2. `Verdict.NEEDED`: a server stays in rotation until another server is healthy.
+3. `Verdict.PENDING`: clients with a sticky session still reach a drained server.
+4. `Verdict.BUSY`: a drained server has requests, or has had none for fewer than `IDLE_POLLS` polls.
+5. `Verdict.ONLY` if a server stays in rotation because nothing could replace it, and otherwise `Verdict.YES`.
+"""
+
+from collections.abc import Collection, Container, Iterable, Mapping
+
+from gossip.drain.hold_query import Report, Verdict
+from lb.policy.plan import Server
+from lb.policy.reconciler import Reconciler
+from lb.policy.view import Servers, ServerView, Traffic
+
+IDLE_POLLS = 3
+"""Consecutive polls that must find no request. A request in transit is not counted for a moment."""
+NOT_DRAINED = "it is not drained yet"
+TOO_FEW = "the backend would have fewer healthy servers than min_servers"
+
+
+class DrainProgress:
+    """One drain, over all its polls.
+
+    Attributes:
+        idle_polls: how many polls in a row have found no request, up to `IDLE_POLLS`.
+        has_sticky_clients: whether a drained server has sent more responses than it had requests.
+    """
+
+    def __init__(self) -> None:
+        self.idle_polls = 0
+        self.has_sticky_clients = False
+        self._expected_responses: int | None = None  # the count once the requests in flight have finished
+
+    def report(
+        self,
+        servers: Iterable[Server],
+        views: Servers,
+        decisions: Reconciler,
+        replaceable_in: Container[str],
+        *,
+        forbids_traffic: bool = False,
+    ) -> Report:
+        """Take one poll, and return the report.
+
+        Args:
+            servers: the servers to drain.
+            views: the poll.
+            decisions: the policy.
+            replaceable_in: the backends that have another server, or will soon have one, healthy or not.
+            forbids_traffic: whether the servers may not even stay in rotation as last servers.
+        """
+        found = {server: views[server.full_name] for server in servers if server.full_name in views}
+        serving = [server for server, view in found.items() if view.is_usable]
+        drained = [view for view in found.values() if not view.is_usable]
+        idle_polls, self.idle_polls = self.idle_polls, 0
+        if not _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic):
+            self.has_sticky_clients, self._expected_responses = False, None
+            return Report(Verdict.PENDING, NOT_DRAINED, requests=_requests(found.values()))
+        if needed := [server for server in serving if server.backend in replaceable_in]:
+            self._expected_responses = None
+            return Report(Verdict.NEEDED, _why_needed(needed, views, decisions))
+        self._note_responses(drained)
+        if self.has_sticky_clients and any(map(_is_open_to_sessions, drained)):
+            reason = "clients with a sticky session still reach it"
+            return Report(Verdict.PENDING, reason, requests=_requests(drained))
+        if _requests(drained) or any(view.is_disabling for view in drained):
+            return Report(Verdict.BUSY, requests=_requests(drained), noun=_noun(drained))
+        self.idle_polls = min(IDLE_POLLS, idle_polls + 1)
+        if self.idle_polls < IDLE_POLLS:
+            return Report(Verdict.BUSY)
+        return Report(Verdict.ONLY if serving else Verdict.YES)
+
+    def _note_responses(self, drained: Collection[ServerView]) -> None:
+        responses = sum(view.responses or 0 for view in drained)
+        if self._expected_responses is None:
+            self._expected_responses = responses + sum(view.requests for view in drained)
+        self.has_sticky_clients |= responses > self._expected_responses
+
+
+def _has_taken_effect(
+    found: Mapping[Server, ServerView], decisions: Reconciler, *, forbids_traffic: bool
+) -> bool:
+    """Return whether the load balancer uses no server in `found` that the policy should take out."""
+    if forbids_traffic:
+        return all(not view.is_usable and server.key in decisions.draining for server, view in found.items())
+    return all(server.key in decisions.last_servers for server, view in found.items() if view.is_usable)
+
+
+def _is_open_to_sessions(view: ServerView) -> bool:
+    """Return whether a server is only drained, and will not be put into maintenance while it is busy."""
+    return view.traffic is Traffic.DRAINED and (view.is_disabling or view.is_manual)
+
+
+def _requests(views: Iterable[ServerView]) -> int:
+    return sum(view.requests + view.old_requests for view in views)
+
+
+def _noun(views: Iterable[ServerView]) -> str:
+    """Return `Report.noun`: what the busy ones among `views` are busy with."""
+    busy = [view for view in views if view.requests]
+    if any(view.responses is None for view in busy):
+        return "connection"
+    return "request or WebSocket" if any(view.has_upgrades for view in busy) else "request"
+
+
+def _why_needed(needed: Collection[Server], views: Servers, decisions: Reconciler) -> str:
+    backend, names = next(iter(needed)).backend, {server.full_name for server in needed}
+    others = (view for name, view in views.items() if name.backend == backend and name not in names)
+    if decisions.min_servers > 1 and any(view.is_usable for view in others):
+        return TOO_FEW
+    return f"no other server of {backend} is healthy"
