@@ -44,7 +44,7 @@ async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs
                 raise cause from None
             failures = 1 if trio.current_time() - started >= STEADY_AFTER else failures + 1
             delay = backoff.delay(failures)
-            bugs.report(f"panel {name}", error, f"it is restarted after {delay:g} s")
+            bugs.report(f"task {name}", error, f"it is restarted after {delay:g} s")
         else:
             return
         await trio.sleep(delay)

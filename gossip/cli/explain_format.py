@@ -110,7 +110,8 @@ def _suspicion_timeouts(case: Explanation, kind: str, evidence: EvidenceBody) ->
     text = f"suspicion timeout: {seconds(evidence.timeout)}"
     if evidence.confirmations:
         count = evidence.confirmations
-        text += f", {seconds(evidence.minimum)} after {count} confirmation{'s' * (count > 1)}"
+        noun = "confirmation" if count == 1 else "confirmations"
+        text += f", {seconds(evidence.minimum)} after {count} {noun}"
     health = "healthy" if not evidence.health else "degraded, so it used longer probe timeouts"
     yield f"{text}; local health of {case.observer}: {evidence.health} ({health})"
 

@@ -130,10 +130,13 @@ def nested(kind: type[Body]) -> IpcType:
 def nullable(inner: IpcType) -> IpcType:
     """Return a variant of the wire type `inner` that reads nil as None instead of as the zero value."""
     read, write = inner.read, inner.write
-    return IpcType(
-        lambda fields, key: None if fields.get(key) is None else read(fields, key),
-        lambda value: None if value is None else write(value) if write else value,
-    )
+
+    def read_nullable(fields: Fields, key: str) -> object:
+        return None if fields.get(key) is None else read(fields, key)
+
+    if write is None:
+        return IpcType(read_nullable)
+    return IpcType(read_nullable, lambda value: None if value is None else write(value))
 
 
 def listed(kind: type[Body]) -> IpcType:

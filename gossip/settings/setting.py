@@ -116,7 +116,9 @@ class Declared(NamedTuple):
     def off_flag(self) -> str:
         """The flag that turns the setting off; empty if the setting is not a switch."""
         flag = self.setting.flag
-        return self.setting.off_flag or f"--no-{flag.removeprefix('--')}" if self.is_switch and flag else ""
+        if not (self.is_switch and flag):
+            return ""
+        return self.setting.off_flag or f"--no-{flag.removeprefix('--')}"
 
     @property
     def default_text(self) -> str:

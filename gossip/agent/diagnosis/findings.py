@@ -103,6 +103,8 @@ def failed_deploys(holds: Sequence[HoldOverview]) -> Iterator[DoctorFinding]:
                 f"the {hold.kind} of {hold.services} failed or its process died, so its servers stay drained"
             )
             remedy = f"repair the service, then deploy again or run '{hold.end_command}' on {hold.member}"
+            if hold.is_gone:
+                remedy = f"if the host is gone for good, run '{hold.end_command}'"
             yield DoctorFinding(WARNING, "hold", hold.member, "", seen, remedy)
 
 
@@ -213,12 +215,8 @@ def _own_address(seen: Observations) -> Iterator[DoctorFinding]:
         return
     cut_off = [peer for peer in seen.peers if peer.stream and not peer.small and not peer.query_acked]
     nothing_received = all(peer.heard is None for peer in seen.peers) and not seen.streams_from
-    if (
-        cut_off
-        and len(cut_off) == len(seen.peers)
-        and nothing_received
-        and seen.running > _max_normal_silence(seen)
-    ):
+    all_cut_off = bool(cut_off) and len(cut_off) == len(seen.peers)
+    if all_cut_off and nothing_received and seen.running > _max_normal_silence(seen):
         yield DoctorFinding(
             ERROR,
             "address",
@@ -256,11 +254,11 @@ def _inbound_streams(seen: Observations) -> Iterator[DoctorFinding]:
 
 def _keys(seen: Observations) -> Iterator[DoctorFinding]:
     names = {peer.address.host: peer.name for peer in seen.peers}
-    for host, complaint in seen.complaints.items():
+    for host, errors in seen.complaints.items():
         who = names.get(host, host)
-        evidence = f"{complaint.count} messages rejected, the last {seen.now - complaint.at:.0f} s ago: "
-        evidence += complaint.reason
-        if any(word in complaint.reason.lower() for word in ENCRYPTION_ERROR_HINTS):
+        evidence = f"{errors.count} messages rejected, the last {seen.now - errors.at:.0f} s ago: "
+        evidence += errors.reason
+        if any(word in errors.reason.lower() for word in ENCRYPTION_ERROR_HINTS):
             remedy = (
                 f"give {who} and {seen.name} the same key (--encrypt-file or --keyring-file): compare the "
             )

@@ -37,11 +37,7 @@ def allocate(
     deploy may replace all containers of a service before it undrains the service.
     """
     drained = [tag.removeprefix(SERVICE) for tag in drained_tags]
-    addresses: dict[str, dict[str, Weight | None]] = {service: {} for service in drained}
-    for _, service, address, weight in sorted(servers, key=lambda server: server[:3]):
-        addresses.setdefault(service, {})[address] = (
-            None if CONFIGURED_PREFIX + service in own_tags else weight
-        )
+    addresses = {service: {} for service in drained} | _by_service(servers, own_tags)
     conflicts = {name for name in addresses if own_tags.keys() & {SERVICE + name, out_name(SERVICE + name)}}
     chosen: dict[str, list[str]] = {service: [] for service in drained if service not in conflicts}
     weights: dict[str, dict[str, Weight]] = {}
@@ -61,7 +57,8 @@ def allocate(
         entry = {} if weight is None else {instance_of(address): weight}
         if entry:
             size += len(" ") + len(encode_weights(entry))
-            size += 0 if weights.get(service) else _tag_overhead(CONFIGURED_PREFIX + service)
+        if entry and not weights.get(service):
+            size += _tag_overhead(CONFIGURED_PREFIX + service)
         if size <= free:
             free -= size
             chosen.setdefault(service, []).append(address)
@@ -71,6 +68,17 @@ def allocate(
     tags = {SERVICE + service: " ".join(sorted(selected)) for service, selected in chosen.items()}
     tags |= {CONFIGURED_PREFIX + name: encode_weights(found) for name, found in weights.items() if found}
     return Allocation(tags, omitted, tuple(sorted(conflicts)))
+
+
+def _by_service(
+    servers: Iterable[ContainerServer], own_tags: Mapping[str, str]
+) -> dict[str, dict[str, Weight | None]]:
+    """Return each service's addresses, oldest first, with the weights that need to be announced."""
+    addresses: dict[str, dict[str, Weight | None]] = {}
+    for _, service, address, weight in sorted(servers, key=lambda server: server[:3]):
+        has_own_weight = CONFIGURED_PREFIX + service in own_tags
+        addresses.setdefault(service, {})[address] = None if has_own_weight else weight
+    return addresses
 
 
 def _tag_overhead(tag: str) -> int:

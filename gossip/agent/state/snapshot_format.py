@@ -80,9 +80,9 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
     for line in lines:
         reader.take(line)
     if reader.invalid_first_line and reader.skipped > reader.records:  # otherwise only the start is damaged
-        reader.refuse(reader.invalid_first_line)
+        raise _not_a_snapshot(reader.invalid_first_line)
     if not reader.records and not _may_begin_a_record(rest):
-        reader.refuse(rest)
+        raise _not_a_snapshot(rest)
     # A truncated snapshot may consist of one comment. Several comments indicate another kind of file.
     if not reader.records and reader.comments > 1 and not rest.startswith(_KINDS):
         raise NotASnapshotError("it holds nothing but comments")
@@ -94,6 +94,10 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
         length=len(text) - len(rest),
         skipped=reader.skipped,
     )
+
+
+def _not_a_snapshot(first_line: bytes) -> NotASnapshotError:
+    return NotASnapshotError(f"it begins with {first_line[:40].decode('utf-8', 'backslashreplace')!r}")
 
 
 def member_record(member: SerfMember) -> bytes:
@@ -149,11 +153,15 @@ class _Reader:
             if line.startswith(FAILED) and self._take_member(self.failed, line.removeprefix(FAILED)):
                 self.records += 1
             return
-        if not line.startswith(_KINDS) or (line.startswith(LEAVE) and line != LEAVE):
+        is_record = line == LEAVE if line.startswith(LEAVE) else line.startswith(_KINDS)
+        if not is_record:
             if not self.records:
                 self.invalid_first_line = self.invalid_first_line or line or b"\n"
             self.skipped += 1
             return
+        self._take_record(line)
+
+    def _take_record(self, line: bytes) -> None:
         self.records += 1
         if line == LEAVE:
             self._leave()
@@ -165,10 +173,6 @@ class _Reader:
             self.failed.pop(name, None)
         else:
             self._take_clock(line)
-
-    def refuse(self, line: bytes) -> None:
-        """Raise `NotASnapshotError`, quoting `line`."""
-        raise NotASnapshotError(f"it begins with {line[:40].decode('utf-8', 'backslashreplace')!r}")
 
     def _leave(self) -> None:
         if self._rejoin:

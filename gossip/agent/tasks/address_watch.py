@@ -65,7 +65,8 @@ async def watch_address(
     if agent.config.advertise:
         return
     watched = _WatchedAddress(advertised.host, addresses(), may_move=bound in UNSPECIFIED, ipv6=":" in bound)
-    if not (watched.is_known or (watched.is_loopback and watched.may_move)):
+    awaits_interface = watched.is_loopback and watched.may_move
+    if not (watched.is_known or awaits_interface):
         return
     seeds = _Seeds(agent) if watched.may_move else None
     missed = 0
@@ -79,7 +80,8 @@ async def watch_address(
             advertised = _move(agent, advertised, new)
             watched = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6)
         missed = 0 if watched.is_in(present) else missed + 1
-        if not missed and not (seeds is not None and seeds.are_pending(present, ipv6=watched.ipv6)):
+        awaits_seeds = seeds is not None and seeds.are_pending(present, ipv6=watched.ipv6)
+        if not missed and not awaits_seeds:
             await wait_for_change()
         if missed < MISSED_CHECKS:
             continue

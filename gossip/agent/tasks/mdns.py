@@ -120,9 +120,9 @@ async def discover(agent: "Agent") -> None:
             ServiceBrowser(zeroconf, service_type(config.discover), listener=finds)  # type: ignore[arg-type]
 
         await trio.to_thread.run_sync(announce)
-        complaints = LogRateLimiter()
+        log_limiter = LogRateLimiter()
         while True:
-            await _join(agent, await finds.batch(), complaints)
+            await _join(agent, await finds.batch(), log_limiter)
     finally:
         with trio.move_on_after(CLOSE_TIMEOUT, shield=True):
             await trio.to_thread.run_sync(zeroconf.close, abandon_on_cancel=True)
@@ -136,8 +136,10 @@ def _open(config: "AgentConfig", host: str) -> "Zeroconf":
     version = IPVersion.V6Only if ipv6 else IPVersion.V4Only
     try:
         address = _interface_address(config.mdns_interface, host, ipv6=ipv6)
-        choice = [address] if address else _ipv6_interfaces() if ipv6 else []
-        return Zeroconf(choice or InterfaceChoice.All, ip_version=version)
+        if address:
+            return Zeroconf([address], ip_version=version)
+        interfaces = _ipv6_interfaces() if ipv6 else []
+        return Zeroconf(interfaces or InterfaceChoice.All, ip_version=version)
     except (OSError, RuntimeError) as error:  # RuntimeError: no interface has this address family
         reason = error.strerror if isinstance(error, OSError) else error
         raise StartError(f"cannot discover by multicast DNS on {host}: {reason or error}") from None
@@ -159,8 +161,10 @@ def _interface_address(interface: str, host: str, *, ipv6: bool) -> str:
     Raises:
         StartError: the interface has no address of the requested family.
     """
-    if not interface and (host in UNSPECIFIED or (":" in host) == ipv6):
-        return "" if host in UNSPECIFIED else host
+    if not interface and host in UNSPECIFIED:
+        return ""
+    if not interface and (":" in host) == ipv6:
+        return host
     own = interface_addresses()
     name = interface or next((name for name, address in own if address == host), "")
     for row, address in own:
@@ -170,7 +174,7 @@ def _interface_address(interface: str, host: str, *, ipv6: bool) -> str:
     raise StartError(f"cannot discover by multicast DNS: interface {name!r} has no {family} address")
 
 
-async def _join(agent: "Agent", found: list[str], complaints: LogRateLimiter) -> None:
+async def _join(agent: "Agent", found: list[str], log_limiter: LogRateLimiter) -> None:
     """Join the addresses in `found` that are not members yet. Unresponsive agents get rediscovered later."""
     known = {str(member.address) for member in agent.driver.node.members() if member.status not in GONE}
     fresh = [address for address in found if address not in known]
@@ -180,5 +184,5 @@ async def _join(agent: "Agent", found: list[str], complaints: LogRateLimiter) ->
     if result.contacted:
         log.info("joined discovered agents", extra={"contacted": result.contacted})
     for error in result.errors:
-        if (held := complaints.admit(error, trio.current_time())) is not None:
+        if (held := log_limiter.admit(error, trio.current_time())) is not None:
             log.warning("cannot join a discovered agent", extra={"reason": error, "withheld": held})

@@ -55,7 +55,8 @@ def _summary(diagnosis: Diagnosis) -> str:
     count = len(diagnosis.findings)
     if not count:
         return f"healthy: {examined}; UDP, full datagrams and TCP get through"
-    return f"{count} finding{'s' * (count > 1)}: {examined}"
+    noun = "finding" if count == 1 else "findings"
+    return f"{count} {noun}: {examined}"
 
 
 def _as_json(diagnosis: Diagnosis) -> dict[str, object]:
