@@ -1,6 +1,7 @@
 """The control socket sends one response per request, and no client can affect another."""
 
 import os
+import select
 import stat
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -23,7 +24,7 @@ from gossip.agent.ipc.listener import open_unix_listener
 from gossip.agent.service import run
 from gossip.errors import ConfigError, StartError
 from tests.integration.agent.control_harness import exchange, read_all
-from tests.integration.agent.harness import PATIENCE, running
+from tests.integration.agent.harness import PATIENCE, eventually, running
 
 
 async def echo(request: Request) -> Response:
@@ -207,7 +208,9 @@ async def test_a_client_that_does_not_read_is_dropped(tmp_path, monkeypatch):
     monkeypatch.setattr(control, "WRITE_TIMEOUT", 0.05)
     async with serving(tmp_path / "c") as path, await trio.open_unix_socket(path) as stream:
         await stream.send_all(b"GET /v1/big HTTP/1.1\r\nHost: x\r\n\r\n")
-        await trio.sleep(0.5)
+        closed = select.poll()
+        closed.register(stream.socket, select.POLLRDHUP)
+        await eventually(lambda: closed.poll(0), "the server to close the connection")
         assert len(await read_all(stream)) < 8 * 1024 * 1024
 
 

@@ -118,11 +118,20 @@ async def test_a_script_need_not_read_its_input():
     assert await run_script("exit 3", {}, bytes(1_000_000), 20) == (3, b"")
 
 
-async def test_a_script_that_never_ends_is_stopped_with_its_children(tmp_path):
+async def test_a_script_that_never_ends_is_stopped_with_its_children(tmp_path, mock_clock):
     pids = tmp_path / "pids"
     script = f"trap '' TERM; sleep 1000 & echo $! $$ > {pids}; wait; wait"
-    status, _ = await run_script(script, {}, b"", 0.2)
-    assert status is None
+
+    async def run():
+        status, _ = await run_script(script, {}, b"", 3600)
+        assert status is None
+
+    mock_clock.rate = 1
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run)
+        await eventually(lambda: pids.exists() and pids.read_text(), "the script to start")
+        mock_clock.autojump_threshold = 0.01
+    mock_clock.autojump_threshold = math.inf
     started = [int(pid) for pid in pids.read_text().split()]
     await eventually(lambda: not any(map(is_alive, started)), "script and child to end")
 
@@ -172,14 +181,15 @@ async def test_a_stuck_script_delays_no_other_handler_and_stops_at_its_limit(tmp
 
 async def test_eight_scripts_run_at_once_and_a_ninth_waits(tmp_path):
     started, go = tmp_path / "started", tmp_path / "go"
-    script = f"echo x >> {started}; while [ ! -e {go} ]; do sleep 0.02; done"
+    script = (
+        f"{{ [ -e {go} ] && echo late || echo early; }} >> {started}; until [ -e {go} ]; do sleep 0.02; done"
+    )
     async with running("a", "127.0.31.3", event_handlers=(f"user={script}",) * 9) as a:
         a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
         await eventually(lambda: started.exists() and len(started.read_text().split()) == 8, "eight scripts")
-        await trio.sleep(0.3)
-        assert len(started.read_text().split()) == 8
         go.touch()
         await eventually(lambda: len(started.read_text().split()) == 9, "the ninth")
+    assert started.read_text().split() == ["early"] * 8 + ["late"]
 
 
 async def test_events_beyond_the_queue_of_a_handler_are_dropped_and_counted():

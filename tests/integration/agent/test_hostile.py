@@ -105,7 +105,7 @@ def resident_bytes():
 
 
 async def test_truncated_packets_change_nothing(prober):
-    samples = [data for data in recorded("udp_packets.json") if len(data) < 400]
+    samples = [data for data in recorded("udp_packets.json") if len(data) < 400][::8]
     sender = open_transport("127.1.12.2", 0)
     async with running("victim", "127.1.12.1", encrypt_key="AAAAAAAAAAAAAAAAAAAAAA==") as victim:
         # With a key, none of these packets can be valid: nothing at all may change.
@@ -117,20 +117,22 @@ async def test_truncated_packets_change_nothing(prober):
     sender.close()
 
 
-async def test_mutated_packets_leave_the_agent_responsive_with_bounded_memory(prober):
+@pytest.mark.parametrize("count", [1000, pytest.param(50_000, marks=pytest.mark.soak)])
+async def test_mutated_packets_leave_the_agent_responsive_with_bounded_memory(prober, count):
     samples = recorded("udp_packets.json")
     sender = open_transport("127.1.12.4", 0)
     async with running("victim", "127.1.12.3") as victim:
         assert await prober.answers(victim)
         before = resident_bytes()
-        await flood(sender, victim, mutations(samples, Random(1), 10_000))
+        await flood(sender, victim, mutations(samples, Random(1), count))
         assert await prober.answers(victim)
         assert resident_bytes() - before < 64 * MIB
         assert statuses(victim)["victim"] == "alive"
     sender.close()
 
 
-async def test_mutated_streams_leave_the_agent_responsive_with_bounded_memory(prober):
+@pytest.mark.parametrize("count", [200, pytest.param(5000, marks=pytest.mark.soak)])
+async def test_mutated_streams_leave_the_agent_responsive_with_bounded_memory(prober, count):
     samples = recorded("tcp_streams.json", "request_hex")
     rng = Random(2)
 
@@ -145,8 +147,8 @@ async def test_mutated_streams_leave_the_agent_responsive_with_bounded_memory(pr
                     while await stream.receive_some(65536):
                         pass
 
-        with trio.fail_after(60):
-            for data in mutations(samples, rng, 2000):
+        for data in mutations(samples, rng, count):
+            with trio.fail_after(PATIENCE):
                 await attack(data)
         assert await prober.answers(victim)
         assert resident_bytes() - before < 64 * MIB

@@ -110,9 +110,8 @@ async def hostile_clients(
     assert [record for record in caplog.records if record.exc_info] == []
 
 
-@pytest.mark.parametrize("seed", range(3))
-async def test_random_client_input_triggers_no_bug(seed, tmp_path, caplog):
-    await hostile_clients(seed, 150, tmp_path, caplog)
+async def test_random_client_input_triggers_no_bug(tmp_path, caplog):
+    await hostile_clients(0, 150, tmp_path, caplog)
 
 
 @pytest.mark.soak

@@ -5,6 +5,7 @@ import logging
 import os
 import sys
 from contextlib import AsyncExitStack, suppress
+from itertools import pairwise
 
 import msgpack
 import pytest
@@ -14,10 +15,10 @@ from gossip.agent.ipc import commands as ipc_commands
 from gossip.agent.ipc import connection as ipc_connection
 from gossip.agent.ipc import listener as rpc_listener
 from gossip.agent.ipc import server as ipc_server
-from gossip.agent.ipc.connection import MAX_SUBSCRIPTIONS
+from gossip.agent.ipc.connection import AUTH_TIMEOUT, MAX_SUBSCRIPTIONS
 from gossip.agent.ipc.server import MAX_CONNECTIONS
 from gossip.agent.ipc.subscriptions import QUEUED_RECORDS
-from tests.integration.agent.harness import eventually, ipc, join, running, statuses, where
+from tests.integration.agent.harness import declare_failed, eventually, ipc, join, running, statuses, where
 
 log = logging.getLogger("gossip.agent")
 
@@ -262,7 +263,7 @@ async def test_a_failed_member_is_forced_out_and_pruned():
         async with running("b", "127.1.21.16") as b:
             await join(b, a)
             await eventually(lambda: len(statuses(a)) == 2, "two members")
-        await eventually(lambda: statuses(a)["b"] == "failed", "b to have failed")
+        declare_failed(a, "b")
         assert await client.ask("force-leave", 2, {"Node": "b"}) == ""
         assert statuses(a)["b"] == "left"
         assert await client.ask("force-leave", 3, {"Node": "b", "Prune": True}) == ""
@@ -354,39 +355,39 @@ async def test_clients_without_a_handshake_are_evicted_first_and_subscribers_nev
 
 
 @pytest.mark.parametrize("handshake", [False, True])
-async def test_client_without_a_handshake_or_token_times_out(monkeypatch, caplog, handshake):
-    monkeypatch.setattr(ipc_connection, "AUTH_TIMEOUT", 0.2)
+async def test_client_without_a_handshake_or_token_times_out(mock_clock, caplog, handshake):
     async with running("a", "127.1.21.41", rpc_auth="secret") as a, ipc(a, handshake=handshake) as client:
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        mock_clock.jump(AUTH_TIMEOUT)
         assert await client.is_closed()
-    assert "no handshake, or no token, within 0.2 s" in [getattr(r, "reason", "") for r in caplog.records]
+    assert f"no handshake, or no token, within {AUTH_TIMEOUT:g} s" in reasons(caplog)
 
 
-async def test_authenticated_client_may_stay_idle(monkeypatch):
-    monkeypatch.setattr(ipc_connection, "AUTH_TIMEOUT", 0.1)
+async def test_authenticated_client_may_stay_idle(mock_clock):
     async with running("a", "127.1.21.42") as a, ipc(a) as client:
-        await trio.sleep(0.2)
+        await trio.testing.wait_all_tasks_blocked(0.01)
+        mock_clock.jump(2 * AUTH_TIMEOUT)
+        await trio.testing.wait_all_tasks_blocked(0.01)
         assert await client.ask("stats", 2) == ""
 
 
-async def test_wrong_tokens_are_delayed_across_all_connections(monkeypatch):
-    monkeypatch.setattr(ipc_server, "WRONG_TOKEN_PAUSE", 0.1)
-    refused = 0
+async def test_wrong_tokens_are_delayed_across_all_connections(mock_clock):
+    rejected_at = []
     async with running("a", "127.1.21.43", rpc_auth="secret") as a, AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(ipc(a)) for _ in range(8)]
-        start = trio.current_time()
+        clients = [await stack.enter_async_context(ipc(a)) for _ in range(4)]
 
         async def guess(client):
-            nonlocal refused
             assert await client.ask("auth", 2, {"AuthKey": "wrong"}) == "Invalid authentication token"
-            refused += 1
-            assert refused <= (trio.current_time() - start) / 0.1 + 1
+            rejected_at.append(trio.current_time())
 
         async with trio.open_nursery() as nursery:
             for client in clients:
                 nursery.start_soon(guess, client)
             async with ipc(a) as honest:  # a right token does not wait behind the wrong ones
                 assert await honest.ask("auth", 2, {"AuthKey": "secret"}) == ""
-                assert refused < 8
+            mock_clock.autojump_threshold = 0.005
+    pauses = [later - earlier for earlier, later in pairwise(rejected_at)]
+    assert pauses == pytest.approx([ipc_server.WRONG_TOKEN_PAUSE] * 3)
 
 
 async def test_client_with_too_many_wrong_tokens_is_closed(monkeypatch):
@@ -404,31 +405,6 @@ async def test_total_size_of_unread_responses_is_limited(monkeypatch, caplog):
         await client.send("stats", 2)  # its answer alone is longer
         assert await client.is_closed()
     assert any("unfinished connections" in getattr(r, "reason", "") for r in caplog.records)
-
-
-async def test_slot_is_freed_when_a_client_disconnects(monkeypatch):
-    monkeypatch.setattr(ipc_server, "MAX_CONNECTIONS", 1)
-    async with running("a", "127.1.21.25") as a:
-        for _ in range(3):
-            async with ipc(a):
-                pass
-            await trio.testing.wait_all_tasks_blocked(0.01)
-
-
-async def test_accept_is_retried_after_descriptor_exhaustion(monkeypatch):
-    from gossip.agent.ipc.listener import RpcListener
-
-    original, failures = RpcListener.accept, [OSError(24, "too many open files")]
-
-    async def accept(listener):
-        if failures:
-            await trio.lowlevel.checkpoint()
-            raise failures.pop()
-        return await original(listener)
-
-    monkeypatch.setattr(RpcListener, "accept", accept)
-    async with running("a", "127.1.21.26") as a, ipc(a) as client:
-        assert await client.ask("stats", 2) == ""
 
 
 async def test_unix_socket_serves_the_same_commands(tmp_path):

@@ -14,13 +14,13 @@ from gossip.agent.ipc.peer_user import peer_uid
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from tests.integration.agent.keys_harness import NEW, OLD
-from tests.support.agents import OURS, has_serf
+from tests.support.agents import OURS
 from tests.support.waiting import eventually
 
 NOBODY = 65534
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
-needs_serf = pytest.mark.skipif(not has_serf(), reason="serf IS NOT INSTALLED")
+needs_serf = pytest.mark.needs("serf", "other_user")
+needs_ipv6 = pytest.mark.needs("ipv6")
 
 
 @contextmanager
@@ -60,6 +60,7 @@ def test_the_token_lets_any_user_manage_keys(cluster):
     assert OLD not in serf(NOBODY, agent, "keys", "-list").stdout
 
 
+@pytest.mark.needs("other_user")
 def test_a_refused_client_can_use_its_connection_for_other_commands(cluster):
     agent = cluster.start(OURS, "c1", f"-encrypt={OLD}")
     with as_nobody(), Client(agent.rpc) as client:
@@ -83,13 +84,14 @@ def test_key_change_is_hidden_from_the_log_and_event_handlers(cluster, tmp_path)
     assert not [key for key in (OLD, NEW, "1234567890123456") if key in agent.log.read_text()]
 
 
+@pytest.mark.needs("other_user")
 @pytest.mark.parametrize(
     ("listen", "connect"),
     [
         ("127.0.0.1", "127.0.0.1"),
-        ("127.0.0.1", "::ffff:127.0.0.1"),
-        ("::ffff:127.0.0.1", "127.0.0.1"),
-        ("::1", "::1"),
+        pytest.param("127.0.0.1", "::ffff:127.0.0.1", marks=needs_ipv6),
+        pytest.param("::ffff:127.0.0.1", "127.0.0.1", marks=needs_ipv6),
+        pytest.param("::1", "::1", marks=needs_ipv6),
     ],
 )
 def test_tcp_clients_user_is_known_until_it_closes_its_socket(listen, connect):

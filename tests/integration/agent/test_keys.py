@@ -1,13 +1,33 @@
-"""Key changes are saved for the agent's next run."""
+"""Key changes name the members that miss them, and are saved for the agent's next run."""
 
 import json
 import signal
 
 import pytest
+import trio
 
+from tests.integration.agent.harness import PATIENCE, declare_failed, join, running
 from tests.integration.agent.keys_harness import NEW, OLD, change
+from tests.support import forked
 from tests.support.agents import OURS
 from tests.support.waiting import eventually
+
+
+async def test_every_step_of_a_rotation_names_a_failed_member():
+    async with running("a", "127.1.82.1", encrypt_key=OLD) as a:
+
+        async def keys(*words):
+            command = [*OURS, "keys", f"--rpc-addr={a.rpc_address}", *words]
+            done = await trio.to_thread.run_sync(forked.run, command, PATIENCE)
+            assert done.returncode == 0
+            return done.stderr
+
+        assert await keys("--list") == ""
+        async with running("web-3", "127.1.82.2", encrypt_key=OLD) as other:
+            await join(a, other)
+        declare_failed(a, "web-3")
+        for words in (["--list"], ["--install", NEW], ["--use", NEW], ["--remove", OLD]):
+            assert (await keys(*words)).startswith("Warning: these members have failed: web-3\n")
 
 
 def test_single_key_file_gets_the_primary_key(cluster, tmp_path):

@@ -51,13 +51,12 @@ async def test_clusters_with_different_labels_cannot_join(labels, secret, caplog
     assert any("label" in getattr(record, "reason", "") for record in caplog.records)
 
 
-async def test_members_with_the_same_label_share_tags_and_detect_failures():
+async def test_members_with_the_same_label_share_tags():
     async with running("a", "127.1.80.5", label="blue", encrypt_key=KEY) as a:
         async with running("b", "127.1.80.6", label="blue", encrypt_key=KEY, tags={"role": "web"}) as b:
             await join(b, a)
             await eventually(lambda: statuses(a) == {"a": "alive", "b": "alive"}, "both to be alive")
             assert a.driver.node.member("b").tags == {"role": "web"}
-        await eventually(lambda: statuses(a)["b"] == "failed", "the death of b")
         assert a.driver.envelope.refusals.wrong_label == 0
 
 

@@ -8,13 +8,12 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
 from gossip.agent.log import writer as log_writer
-from gossip.agent.log.writer import FLUSH_TIMEOUT, MAX_QUEUED_BYTES, LineWriter
+from gossip.agent.log.writer import MAX_QUEUED_BYTES, LineWriter
 from gossip.ipc.client import Client
 from tests.support.agents import free_block
 from tests.support.waiting import eventually
@@ -89,9 +88,7 @@ def test_close_waits_a_limited_time_for_a_stalled_reader(pipe, monkeypatch):
     writer = writer_to(writing)
     for _ in range(100):
         writer.put("x" * 1000)
-    start = time.monotonic()
-    writer.close()
-    assert time.monotonic() - start < FLUSH_TIMEOUT
+    writer.close()  # nothing reads the pipe, so only the timeout can end this
     writer.put("late")
     assert writer.dropped == 1
 
@@ -171,6 +168,7 @@ def send_garbage_from(host, many):
         eventually(lambda: client.stats()["refused"]["messages"] == str(many), 10, "the agent to read it all")
 
 
+@pytest.mark.system
 def test_agent_with_an_unread_log_responds_and_leaves(stalled):
     process, host, _ = stalled
     send_garbage_from(host, 100)

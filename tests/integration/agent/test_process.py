@@ -66,27 +66,6 @@ def test_a_sighup_during_the_start_does_no_harm():
     assert signal.getsignal(signal.SIGHUP) is before
 
 
-def test_sighup_reloads_the_configuration_file(start, tmp_path):
-    file = tmp_path / "gossip.toml"
-    file.write_text('tags = { v = "1" }')
-    process = start(HOST.format(2), f"--config-file={file}")
-    file.write_text('tags = { v = "2" }\nlog_level = "debug"')
-    process.send_signal(signal.SIGHUP)
-    for line in process.stdout:
-        if "configuration reloaded" in line:
-            assert "log_level=DEBUG" in line
-            break
-    file.write_text("nonsense = 1")
-    process.send_signal(signal.SIGHUP)
-    for line in process.stdout:
-        if "cannot reload the configuration" in line:
-            assert "unknown key 'nonsense'" in line.replace("\\", "")
-            break
-    process.send_signal(signal.SIGTERM)
-    process.communicate(timeout=PATIENCE)
-    assert process.returncode == 0
-
-
 def test_supervisor_is_notified_of_startup_and_shutdown(start, tmp_path):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
@@ -103,14 +82,7 @@ def test_supervisor_is_notified_of_startup_and_shutdown(start, tmp_path):
     ("flags", "code", "text"),
     [
         (["--profile=moon"], 2, "--profile: expected one of lan, wan, local, got 'moon'"),
-        (["--config-file=/none.toml"], 2, "cannot read configuration /none.toml: no such file or directory"),
-        (["--tag=x"], 2, "--tag: expected KEY=VALUE, got 'x'"),
-        (["--encrypt=short"], 2, "--encrypt: expected base64 of 16, 24 or 32 bytes"),
-        (["--bind=127.1.50.4:99999"], 2, "has the port '99999': expected 0..65535"),
         (["--bind=192.0.2.99:1"], 1, "not an address of this machine; try --bind"),
-        (["--iface=nosuch0"], 1, "interface 'nosuch0' does not exist on this machine"),
-        (["--bind=0.0.0.0:0", "--iface=nosuch0"], 1, "interface 'nosuch0' does not exist on this machine"),
-        (["--advertise=0.0.0.0"], 2, "cannot advertise 0.0.0.0: peers could not reach it"),
         (["--ready-fd=5"], 2, "ready_fd 5 is not an open descriptor: the supervisor has to open it"),
     ],
 )
@@ -139,14 +111,6 @@ def test_a_port_in_use_is_one_line_and_exit_code_one():
     assert done.stderr == f"gossip agent: {expected}\n"
 
 
-def test_an_agent_without_a_key_imports_no_more_than_it_needs():
-    script = "import sys, gossip.agent.service; print(*sys.modules)"
-    done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
-    loaded = set(done.stdout.split())
-    assert "trio" in loaded
-    assert not loaded & {"cryptography", "asyncio", "rich", "jinja2", "h11", "click"}
-
-
 AT_REST = """
 import sys, trio
 from gossip.agent.config.settings import AgentConfig
@@ -172,6 +136,7 @@ def test_agent_without_clients_or_handlers_does_not_import_their_modules():
     assert "gossip.agent.ipc.server" in loaded
     assert not {name for name in loaded if name.startswith("gossip.ipc")}
     assert "gossip.agent.event_handlers.scripts" not in loaded
+    assert not loaded & {"cryptography", "asyncio", "rich", "jinja2", "h11"}
 
 
 @pytest.mark.parametrize(

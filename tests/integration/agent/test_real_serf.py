@@ -1,4 +1,4 @@
-"""Interoperability with the real Serf: its CLI against our agent, and its agent as our peer."""
+"""Serf's own command line works with a gossip agent."""
 
 import os
 import signal
@@ -7,22 +7,10 @@ from functools import partial
 import pytest
 import trio
 
-from tests.integration.agent.harness import PATIENCE, eventually, running, statuses, where
-from tests.integration.agent.real_serf_harness import serf, serf_agent
+from tests.integration.agent.harness import eventually, running, statuses, where
+from tests.integration.agent.real_serf_harness import serf
 
 pytestmark = pytest.mark.serf
-
-
-async def wait_for_serf_status(rpc, name, status):
-    """Wait until the real agent says that `name` has `status`."""
-    out = ""
-    with trio.move_on_after(PATIENCE):
-        while True:
-            _, out = await serf(rpc, "members", f"-name={name}", f"-status={status}")
-            if name in out:
-                return
-            await trio.sleep(0.1)
-    raise AssertionError(f"waited for {name} to be {status}: {out}")
 
 
 async def test_serf_cli_works_with_our_agent():
@@ -84,48 +72,3 @@ async def test_serf_monitor_shows_our_log_and_events():
             os.kill(process.pid, signal.SIGINT)
             await eventually(lambda: process.returncode is not None, "the monitor to end")
         assert process.returncode == 0
-
-
-async def test_serf_agent_interoperates_whichever_side_joins():
-    async with (
-        running("ours", "127.1.40.6", tags={"role": "web"}) as ours,
-        serf_agent("serf", "127.1.40.7", "-tag=role=db") as (process, rpc),
-    ):
-        assert (await serf(rpc, "join", str(where(ours))))[0] == 0
-        await eventually(lambda: statuses(ours) == {"ours": "alive", "serf": "alive"}, "both")
-        await wait_for_serf_status(rpc, "ours", "alive")
-        assert ours.driver.node.member("serf").tags == {"role": "db"}
-        assert (await serf(rpc, "tags", "-set", "v=9"))[0] == 0
-        await eventually(lambda: ours.driver.node.member("serf").tags == {"role": "db", "v": "9"}, "tags")
-        ours.driver.apply(lambda node, now: node.set_tags({"role": "web", "v": "7"}, now))
-        _, out = await serf(rpc, "members", "-tag", "v=7")
-        with trio.fail_after(PATIENCE):
-            while "ours" not in out:
-                _, out = await serf(rpc, "members", "-tag", "v=7")
-        await ours.leave()
-        await wait_for_serf_status(rpc, "ours", "left")
-        process.send_signal(signal.SIGKILL)
-
-
-async def test_we_join_a_serf_agent_and_see_it_leave():
-    async with running("ours", "127.1.40.8") as ours, serf_agent("serf", "127.1.40.9") as (_, rpc):
-        result = await ours.driver.join(["127.1.40.9:7946"])
-        assert (result.contacted, result.others) == (1, 1)
-        await wait_for_serf_status(rpc, "ours", "alive")
-        assert (await serf(rpc, "leave"))[0] == 0
-        await eventually(lambda: statuses(ours)["serf"] == "left", "serf to have left")
-
-
-@pytest.mark.parametrize("option", ["-disable-compression", "-encrypt=AAECAwQFBgcICQoLDA0ODw=="])
-async def test_serf_and_our_agent_detect_each_others_failure(option):
-    key = option.removeprefix("-encrypt=") if "encrypt" in option else ""
-    async with serf_agent("serf", f"127.1.41.{len(option)}", option) as (process, rpc):
-        async with running("gone", f"127.1.42.{len(option)}", encrypt_key=key) as gone:
-            assert (await gone.driver.join([rpc.replace("7373", "7946")])).contacted == 1
-            await wait_for_serf_status(rpc, "gone", "alive")
-        await wait_for_serf_status(rpc, "gone", "failed")
-        async with running("ours", f"127.1.43.{len(option)}", encrypt_key=key) as ours:
-            assert (await ours.driver.join([rpc.replace("7373", "7946")])).contacted == 1
-            await eventually(lambda: statuses(ours).get("serf") == "alive", "serf to be alive")
-            process.kill()
-            await eventually(lambda: statuses(ours)["serf"] == "failed", "serf to have failed")

@@ -169,7 +169,7 @@ async def test_an_agent_that_ends_with_a_bug_leaves_a_recording_that_shows_it(tm
     class BugError(Exception):
         pass
 
-    def fail(self: object, now: float, *, has_company: bool) -> None:
+    def fail(*_args: object, **_options: object) -> None:
         raise BugError("on purpose")
 
     async def trigger(agent):

@@ -7,7 +7,7 @@ import trio
 from gossip.agent.node.transport import connect
 from gossip.wire.codec import encode, encode_push_pull
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, MemberState, NodeState, PushPull
-from tests.integration.agent.harness import eventually, running, statuses, where
+from tests.integration.agent.harness import declare_failed, eventually, running, statuses, where
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 ADDR = socket.inet_aton("127.1.81.99")
@@ -41,6 +41,7 @@ async def test_replayed_state_is_counted_and_not_merged():
 
         await send()
         assert "ghost" in statuses(a)
+        declare_failed(a, "ghost")
         a.driver.apply(lambda node, now: node.force_leave("ghost", prune=True, now=now))
         await eventually(lambda: "ghost" not in statuses(a), "the member to be erased")
         await send()

@@ -46,11 +46,9 @@ async def test_a_name_that_does_not_exist_is_one_clear_line(monkeypatch):
         await open_rpc_listener(Endpoint("none", 1))
 
 
+@pytest.mark.needs("ipv6")
 async def test_an_ipv6_listener_shows_brackets():
-    try:
-        listener = await open_rpc_listener(Endpoint("::1", 0))
-    except StartError as error:
-        pytest.skip(str(error))
+    listener = await open_rpc_listener(Endpoint("::1", 0))
     assert listener.address.startswith("[::1]:")
     listener.close()
 

@@ -16,7 +16,12 @@ from gossip.serf.saved_state import FIRST_START
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive
-from tests.integration.agent.harness import eventually, join, running, statuses, where
+from tests.integration.agent.harness import declare_failed, eventually, join, running, statuses, where
+
+
+@pytest.fixture(autouse=True)
+def _frequent_flushes(monkeypatch):
+    monkeypatch.setattr(module, "FLUSH_INTERVAL", 0.02)
 
 
 @pytest.fixture
@@ -164,6 +169,8 @@ async def test_records_of_failed_and_departed_members(path):
         async with running("b", "127.1.40.10") as b:
             await join(b, a)
             gone = where(b)
+            await eventually(lambda: "b" in statuses(a), "two members")
+        declare_failed(a, "b")
         await eventually(lambda: f"# failed: b {gone}" in logged(path), "the failure in the file")
         assert "not-alive: b" in logged(path)
         a.driver.apply(lambda node, now: node.force_leave("b", prune=True, now=now))

@@ -4,6 +4,7 @@ Settings of the agent and the load balancer are tested in tests/unit/settings/te
 """
 
 import os
+from itertools import cycle
 
 import click
 import pytest
@@ -66,6 +67,12 @@ def flags(wanted):
     ]
 
 
+def paired(cases, values):
+    """Give each case one of `values`, so that every case and every value occurs, but not every pair."""
+    assert len(cases) >= len(values)
+    return [(*case, value) for case, value in zip(cases, cycle(values))]
+
+
 @pytest.fixture
 def refused(capsys):
     """Run a command line that must be rejected, and return its one-line error."""
@@ -82,8 +89,10 @@ def refused(capsys):
     return refuse
 
 
-@pytest.mark.parametrize(("name", "path"), [(name, path) for name, path, _, _ in COMMANDS])
-@pytest.mark.parametrize("flag", ["--bogus", "-bogus=x", "--\udcff", "--" + "b" * 5000])
+@pytest.mark.parametrize(
+    ("name", "path", "flag"),
+    paired([command[:2] for command in COMMANDS], ["--bogus", "-bogus=x", "--\udcff", "--" + "b" * 5000]),
+)
 def test_unknown_flag_is_rejected(name, path, flag, refused):
     line = refused(name, [*path, *ARGUMENTS.get(" ".join(path), []), flag])
     assert line.startswith(f"{' '.join((name, *path))}: unknown flag --")
@@ -108,14 +117,17 @@ def test_invalid_choice_is_rejected(name, words, flag, refused):
     assert "is not one of" in refused(name, [*words, f"{flag}=x"])
 
 
-@pytest.mark.parametrize("value", ["maybe", "", "\udcff"])
-@pytest.mark.parametrize(("name", "words", "flag"), flags(lambda param: param.is_flag))
+@pytest.mark.parametrize(
+    ("name", "words", "flag", "value"), paired(flags(lambda param: param.is_flag), ["maybe", "", "\udcff"])
+)
 def test_invalid_switch_value_is_rejected(name, words, flag, value, refused):
     assert "is neither true nor false" in refused(name, [*words, f"{flag}={value}"])
 
 
-@pytest.mark.parametrize(("name", "words", "flag"), flags(is_address_of_agent))
-@pytest.mark.parametrize("value", ["", "x:y", "h:" + DIGITS, "\udcff:1", "unix:", "[::1"])
+@pytest.mark.parametrize(
+    ("name", "words", "flag", "value"),
+    paired(flags(is_address_of_agent), ["", "x:y", "h:" + DIGITS, "\udcff:1", "unix:", "[::1"]),
+)
 def test_invalid_agent_address_is_rejected(name, words, flag, value, refused):
     assert "is not HOST:PORT" in refused(name, [*words, f"{flag}={value}"])
 

@@ -15,7 +15,11 @@ from lb.config import LbConfig
 from tests.compat.surface import every_command
 from tests.integration.cli.programs import PROGRAMS
 
-COMMANDS = dict([*every_command("gossip", gossip), *every_command("gossip-lb", gossip_lb)])
+COMMANDS = {
+    path: command
+    for path, command in (*every_command("gossip", gossip), *every_command("gossip-lb", gossip_lb))
+    if not command.hidden
+}
 
 
 @pytest.fixture

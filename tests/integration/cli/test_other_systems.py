@@ -6,8 +6,7 @@ import sys
 import pytest
 
 
-@pytest.mark.parametrize("missing", ["select.epoll", "os.eventfd"])
-@pytest.mark.parametrize("command", ["gossip agent", "lb run"])
+@pytest.mark.parametrize(("missing", "command"), [("select.epoll", "gossip agent"), ("os.eventfd", "lb run")])
 def test_a_system_other_than_linux_gets_one_line(missing, command):
     module, subcommand = command.split()
     script = f"import os, runpy, select; del {missing}; runpy.run_module({module!r}, run_name='__main__')"

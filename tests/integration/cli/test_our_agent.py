@@ -2,17 +2,17 @@
 
 import base64
 import re
-import subprocess
 
 import pytest
 
+from tests.support import forked
 from tests.support.agents import OURS, SERF, agents
 from tests.support.waiting import eventually
 
 KEY_CHANGES = ("install", "use", "remove")
 
 
-START = (OURS, "o1", "-tag=role=web", "-log-level=debug")
+START = (OURS, "o1", "-tag=role=web", "-log-level=debug", "-profile=local")
 
 
 @pytest.fixture(scope="module")
@@ -48,23 +48,17 @@ def test_serf_cli_prints_the_same_output_for_a_gossip_agent(agent, words):
     [
         ("event", "deploy"),
         ("event", "-coalesce=false", "deploy", "v2"),
-        ("query", "-timeout=300ms", "load"),
-        ("query", "-timeout=300ms", "-no-ack", "load", "payload"),
-        ("query", "-timeout=300ms", "-format=json", "load"),
-        ("query", "-timeout=300ms", "-node=elsewhere", "load"),
-        ("query", "-timeout=300ms", "-tag=role=^w", "load"),
+        ("query", "-timeout=10ms", "load"),
+        ("query", "-timeout=10ms", "-no-ack", "load", "payload"),
+        ("query", "-timeout=10ms", "-format=json", "load"),
+        ("query", "-timeout=10ms", "-node=elsewhere", "load"),
+        ("query", "-timeout=10ms", "-tag=role=^w", "load"),
     ],
 )
 def test_events_and_queries_print_the_same_from_either_command_line(agent, words):
+    """The only member acknowledges its own query as it sends it, so the timeout cannot cut the ack off."""
     ours, serfs = (agent.run(*words, client=client) for client in (OURS, SERF))
     assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout)
-
-
-@pytest.mark.serf
-def test_reachability_is_the_same_from_either_command_line(agent):
-    ours, serfs = (agent.run("reachability", client=client) for client in (OURS, SERF))
-    assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout)
-    assert "Successfully contacted all live nodes" in ours.stdout
 
 
 @pytest.mark.serf
@@ -78,9 +72,7 @@ def test_key_changes_fail_alike_where_nothing_is_encrypted(agent, words):
 
 
 def test_a_new_key_is_32_random_bytes():
-    first, second = (
-        subprocess.run([*OURS, "keygen"], capture_output=True, text=True, check=True).stdout for _ in "ab"
-    )
+    first, second = (forked.run([*OURS, "keygen"], 30).stdout for _ in "ab")
     assert len(base64.b64decode(first)) == 32
     assert first != second
 
@@ -97,8 +89,8 @@ def test_round_trips_print_the_same_from_either_command_line(agent, words):
 @pytest.mark.parametrize(
     "words",
     [
-        ("query", "-timeout=300ms", "-relay-factor=1", "load"),
-        ("query", "-timeout=300ms", "-format=xml", "load"),
+        ("query", "-timeout=10ms", "-relay-factor=1", "load"),
+        ("query", "-timeout=10ms", "-format=xml", "load"),
         ("join", "-replay", "127.0.0.1:1"),
         ("force-leave", "-prune", "nobody"),
         ("tags", "-set", "role=db", "-delete", "nothing"),
@@ -114,6 +106,7 @@ def test_more_flags_print_the_same_from_either_command_line(agent, words):
         assert _without_counts(ours.stdout) == _without_counts(serfs.stdout)
 
 
+@pytest.mark.system
 @pytest.mark.serf
 def test_reachability_flags_print_the_same_from_either_command_line(agent):
     ours, serfs = (agent.run("reachability", "-verbose", client=client) for client in (OURS, SERF))

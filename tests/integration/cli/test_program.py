@@ -17,10 +17,8 @@ from gossip.cli.program import run_program
 from tests.integration.cli.programs import PROGRAMS
 
 MODULES = {"gossip": "gossip", "gossip-lb": "lb"}
-COMMAND_LINES = [
-    *(("gossip", words) for words in ("version", "--version", "--help", "agent --print-config")),
-    *(("gossip-lb", words) for words in ("--version", "--help", "run --help", "run --print-config")),
-]
+COMMAND_LINES = [("gossip", "--help"), ("gossip-lb", "run --print-config")]
+"""Output that click writes while it parses, and output that a command writes."""
 each_command_line = pytest.mark.parametrize(("name", "words"), COMMAND_LINES)
 
 

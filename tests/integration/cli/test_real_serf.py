@@ -115,6 +115,7 @@ def test_tags_of_a_serf_agent_are_changed(own_pair):
     assert first.run("tags", "-set", "a=b", client=SERF).stdout == ours.stdout
 
 
+@pytest.mark.system
 def test_force_leave_of_a_failed_member_is_silent_and_works(own_pair):
     first, second = own_pair
     second.process.kill()
@@ -133,7 +134,7 @@ def test_leave_lets_a_serf_agent_go(own_pair):
     ours = second.run("leave", client=OURS)
     assert (ours.returncode, ours.stdout, ours.stderr) == (0, "Graceful leave complete\n", "")
     assert second.wait(PATIENCE) == 0
-    assert first.statuses()["longer-name"] == "left"
+    eventually(lambda: first.statuses()["longer-name"] == "left", PATIENCE, "the leave to arrive")
 
 
 def test_an_agent_with_a_token_is_served_with_it_and_refuses_without(cluster, tmp_path):

@@ -13,7 +13,6 @@ import pytest
 
 from gossip.ipc.protocol import Command
 from gossip.settings import unsupported
-from tests.support.agents import has_serf
 from tests.support.paths import ROOT
 
 PROOFS = tomllib.loads(Path(__file__).with_name("serf_compatibility.toml").read_text())
@@ -87,7 +86,6 @@ def test_what_is_left_out_on_purpose_is_called_absent(name, _advice):
 
 
 @pytest.mark.serf
-@pytest.mark.skipif(not has_serf(), reason="serf is not installed")
 def test_every_command_and_flag_in_the_help_of_serf_has_a_row():
     commands = re.findall(r"^    ([a-z-]+)  ", _help(), re.MULTILINE)
     assert "members" in commands

@@ -6,13 +6,14 @@ import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, has_serf
+from tests.support.agents import OURS, SERF
 from tests.support.netns import QUICK_ANTI_ENTROPY, NamespacedAgent, Namespaces, unavailable_reason
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"
-)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
+]
 
 KEYS = ("MDEyMzQ1Njc4OWFiY2RlZg==", "ZmVkY2JhOTg3NjU0MzIxMA==")
 
@@ -52,8 +53,6 @@ def only_finding(agent: NamespacedAgent) -> tuple[str, str, str]:
 
 @pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
 def test_healthy_cluster_has_no_findings(net, program):
-    if program == SERF and not has_serf():
-        pytest.skip("serf is not installed")
     one, _ = pair(net, program=program)
     assert findings(one) == []
     output = one.run("doctor").stdout

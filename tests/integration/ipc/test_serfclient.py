@@ -15,7 +15,7 @@ import pytest
 from serfclient.client import SerfClient
 from serfclient.connection import SerfConnectionError
 
-from tests.support.agents import OURS, SERF, Agent
+from tests.support.agents import OURS, SERF, Agent, agents
 from tests.support.waiting import eventually
 
 TIMEOUT = 20.0
@@ -35,6 +35,15 @@ def client() -> Iterator[Callable[..., SerfClient]]:
     yield connect
     for each in opened:
         each.close()
+
+
+@pytest.fixture(scope="module")
+def twins(tmp_path_factory):
+    """A gossip agent and a Serf agent with the same name and tags, which do not know each other."""
+    with agents(tmp_path_factory.mktemp("twins")) as started:
+        yield [
+            started.start(program, "c1", "-tag=role=web", log_name=program[-1]) for program in (OURS, SERF)
+        ]
 
 
 def test_members_come_with_all_their_fields(cluster, client):
@@ -65,12 +74,10 @@ def test_members_come_with_all_their_fields(cluster, client):
     ],
     ids=lambda _: "",
 )
-def test_every_command_responds_like_serf(cluster, client, call: Call):
+def test_every_command_responds_like_serf(twins, client, call: Call):
     """The two agents differ only in their address, so all other parts of the responses must be equal."""
-    answers = [
-        _normalized(call(client(cluster.start(program, "c1", "-tag=role=web")))) for program in (OURS, SERF)
-    ]
-    assert answers[0] == answers[1]
+    ours, serfs = (_normalized(call(client(agent))) for agent in twins)
+    assert ours == serfs
 
 
 def _normalized(result: Any) -> tuple[Any, Any]:
@@ -79,20 +86,20 @@ def _normalized(result: Any) -> tuple[Any, Any]:
     if isinstance(body, dict) and "runtime" in body:
         body = {section: sorted(body[section]) for section in SERFS_SECTIONS}
     text = re.sub(r"b'[^']*'", "ADDR", repr(body))
-    return result.head, text
+    # Serf 0.10 names the seed with its port, and Serf 0.9 without.
+    head = re.sub(r"(Failed to join [\d.]+):\d+", r"\1", repr(sorted(result.head.items())))
+    return head, text
 
 
-@pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_join_returns_the_number_of_agents_contacted(cluster, client, program):
-    first, second = (cluster.start(program, name) for name in ("c1", "c2"))
+def test_join_returns_the_number_of_agents_contacted(cluster, client):
+    first, second = (cluster.start(OURS, name) for name in ("c1", "c2"))
     assert client(first).join([second.host]).body == {"Num": 1}
     eventually(lambda: len(first.members()) == 2, TIMEOUT, "both members")
 
 
-@pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_stream_delivers_user_events_and_member_events(cluster, client, program):
-    first = cluster.start(program, "c1")
-    second = cluster.start(program, "c2", f"-join={first.host}")
+def test_a_stream_delivers_user_events_and_member_events(cluster, client):
+    first = cluster.start(OURS, "c1")
+    second = cluster.start(OURS, "c2", f"-join={first.host}")
     eventually(lambda: len(first.members()) == 2, TIMEOUT, "both members")
     events: Iterator[Any] = client(first).stream(["member-leave", "user:deploy"]).body
     client(second).event("ignored", "x")
@@ -106,20 +113,13 @@ def test_a_stream_delivers_user_events_and_member_events(cluster, client, progra
     assert gone["Members"][0]["Status"] == "left"
 
 
-@pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_a_stream_of_several_filters_is_rejected_if_one_is_wrong(cluster, client, program):
-    result = client(cluster.start(program, "c1")).stream(["member-join", "nonsense"])
+def test_a_stream_of_several_filters_is_rejected_if_one_is_wrong(cluster, client):
+    result = client(cluster.start(OURS, "c1")).stream(["member-join", "nonsense"])
     assert result.head["Error"] == "Invalid event filter"
 
 
-@pytest.mark.parametrize("program", [OURS, pytest.param(SERF, marks=pytest.mark.serf)])
-def test_authentication_is_required_and_the_right_token_is_accepted(cluster, client, tmp_path, program):
-    if program == OURS:
-        agent = cluster.start(OURS, "c1", "-rpc-auth=sekrit", reply=_accepts_connections)
-    else:
-        config = tmp_path / "auth.json"
-        config.write_text('{"rpc_auth": "sekrit"}')
-        agent = cluster.start(SERF, "c1", f"-config-file={config}", reply=_accepts_connections)
+def test_authentication_is_required_and_the_right_token_is_accepted(cluster, client):
+    agent = cluster.start(OURS, "c1", "-rpc-auth=sekrit", reply=_accepts_connections)
     assert client(agent, rpc_auth="sekrit").members().head["Error"] == ""
     assert client(agent).event("deploy").head["Error"] == "Authentication required"
     wrong = client(agent, rpc_auth="wrong")

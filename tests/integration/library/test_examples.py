@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,7 +19,6 @@ from tests.support.urls import urlopen
 from tests.support.waiting import accepts_connections, eventually
 
 EXAMPLES = ROOT / "examples"
-UNPACKED = ROOT / ".peers" / "usr" / "sbin" / "nginx"
 MOST_LINES = 60
 
 NGINX = """
@@ -98,7 +98,7 @@ def test_django_view_lists_members_in_two_workers_across_a_restart_of_the_agent(
 
 
 @pytest.mark.system
-@pytest.mark.skipif(not UNPACKED.exists(), reason="nginx IS NOT HERE: make peers")
+@pytest.mark.needs("nginx")
 def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
     tags = ("-tag", "role=backend", "-tag", "port=8001")
     one = cluster.start(OURS, "web-1", *tags)
@@ -108,7 +108,8 @@ def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
     config, upstreams = tmp_path / "nginx.conf", tmp_path / "upstreams.conf"
     config.write_text(NGINX.format(folder=tmp_path, page=page, one=one.host, two=two.host))
     nginx = tmp_path / "nginx"  # on the PATH, so that the example needs no flags, as for a user
-    nginx.write_text(f'#!/bin/sh\nexec {UNPACKED} -e stderr -p {tmp_path} -c {config} "$@"\n')
+    installed = shutil.which("nginx")
+    nginx.write_text(f'#!/bin/sh\nexec {installed} -e stderr -p {tmp_path} -c {config} "$@"\n')
     nginx.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     command = [sys.executable, str(EXAMPLES / "nginx_upstreams.py"), str(upstreams), f"{block}.200", one.host]

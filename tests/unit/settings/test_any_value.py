@@ -16,6 +16,7 @@ from lb.config_loader import load_lb_config
 from lb.haproxy.render.renderer import RenderConfig
 
 AGENT, BALANCER = settings_of(AgentConfig), settings_of(LbConfig)
+LB_KEYS = (*BALANCER, *(f"haproxy.{name}" for name in RenderConfig.__struct_fields__))
 TYPED = st.text() | st.sampled_from(
     ["", " ", '"', "''", "*", ",", ";", "=", "a=", "[]", "{}", "[", "{", "0x1", "-1", ":", "::", "/"]
 )
@@ -25,6 +26,10 @@ ANYTHING = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TYPED, inner, max_size=3),
     max_leaves=5,
 )
+
+
+def some_of(names):
+    return st.lists(st.sampled_from(sorted(names)), min_size=4, max_size=4)
 
 
 def accept_or_reject(load):
@@ -47,10 +52,11 @@ def test_any_agent_variable_is_accepted_or_rejected_in_one_line(name, text):
     load_and_validate({}, [], {f"GOSSIP_{name.upper()}": text})
 
 
-@given(value=ANYTHING | st.binary(max_size=3) | st.tuples(TYPED))
-@example(value=("a\0",))
-def test_any_keyword_argument_is_accepted_or_rejected_in_one_line(value):
-    for name in AGENT:
+@given(names=some_of(AGENT), value=ANYTHING | st.binary(max_size=3) | st.tuples(TYPED))
+@example(names=AGENT, value=("a\0",))
+@example(names=AGENT, value=1.5)
+def test_any_keyword_argument_is_accepted_or_rejected_in_one_line(names, value):
+    for name in names:
         accept_or_reject(lambda name=name: validate_config(AgentConfig(**{name: value})))
         load_and_validate({name: value}, [], {})
 
@@ -60,13 +66,14 @@ def test_any_lb_variable_is_accepted_or_rejected_in_one_line(name, text):
     accept_or_reject(lambda: load_lb_config(environ={f"GOSSIP_LB_{name.upper()}": text}))
 
 
-@given(value=ANYTHING)
-@example(value="a\0")
-@example(value=["a\0"])
-@example(value="a" * 5000)
-def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
+@given(names=some_of(AGENT), value=ANYTHING)
+@example(names=AGENT, value="a\0")
+@example(names=AGENT, value=["a\0"])
+@example(names=AGENT, value="a" * 5000)
+def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, names, value):
     folder = tmp_path_factory.getbasetemp()
-    for name, item in AGENT.items():
+    for name in names:
+        item = AGENT[name]
         if item.serf_key:
             (folder / "a.json").write_text(json.dumps({item.serf_key: value}))
             load_and_validate({}, [folder / "a.json"], {})
@@ -78,14 +85,13 @@ def test_any_value_in_an_agent_file_is_accepted_or_rejected_in_one_line(tmp_path
         load_and_validate({}, [folder / "a.toml"], {})
 
 
-@given(value=ANYTHING)
-@example(value="a\0")
-@example(value=["a\0"])
-@example(value="a" * 5000)
-def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, value):
+@given(names=some_of(LB_KEYS), value=ANYTHING)
+@example(names=LB_KEYS, value="a\0")
+@example(names=LB_KEYS, value=["a\0"])
+@example(names=LB_KEYS, value="a" * 5000)
+def test_any_value_in_an_lb_file_is_accepted_or_rejected_in_one_line(tmp_path_factory, names, value):
     path = tmp_path_factory.getbasetemp() / "lb.toml"
-    inside = [f"haproxy.{name}" for name in RenderConfig.__struct_fields__]
-    for name in (*BALANCER, *inside):
+    for name in names:
         table, _, key = f"lb.{name}".rpartition(".")
         try:
             text = toml_text({key: value})

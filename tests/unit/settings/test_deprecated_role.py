@@ -5,11 +5,9 @@ import signal
 import subprocess
 import sys
 
-from tests.support.real_haproxy import HOST, free_port
-
 
 def test_role_warning_is_json_in_a_json_log():
-    flags = ["--role=web", "--log-format=json", f"--bind={HOST}:{free_port()}", "--rpc-addr="]
+    flags = ["--role=web", "--log-format=json", "--bind=127.0.0.1:0", "--rpc-addr="]
     command = [sys.executable, "-m", "gossip", "agent", *flags]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as agent:
         first_line = agent.stderr.readline()

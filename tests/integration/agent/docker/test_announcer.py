@@ -8,7 +8,7 @@ import trio
 
 from gossip.agent.docker import watcher
 from gossip.errors import ConfigError, StartError
-from tests.integration.agent.harness import eventually, running
+from tests.integration.agent.harness import running
 
 
 async def test_an_agent_without_an_engine_runs_and_logs_the_reason(tmp_path, caplog):
@@ -24,15 +24,15 @@ async def test_an_agent_inside_a_balancer_does_not_open_the_socket(tmp_path, cap
         await trio.sleep_forever()
 
     path = tmp_path / "docker.sock"
-    sock = trio.socket.socket(trio.socket.AF_UNIX)
-    await sock.bind(str(path))
-    sock.listen()
-    async with running("a", "127.1.78.2", docker=True, docker_socket=str(path), panels=[balancer]):
-        await eventually(lambda: "does not read the engine's socket" in caplog.text, "the warning")
-        with trio.move_on_after(0.3) as scope:
-            await sock.accept()
-        assert scope.cancelled_caught
-    sock.close()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as engine:
+        engine.bind(str(path))
+        engine.listen()
+        async with running("a", "127.1.78.2", docker=True, docker_socket=str(path), panels=[balancer]):
+            assert "does not read the engine's socket" in caplog.text
+            with pytest.raises(
+                BlockingIOError
+            ):  # an agent that follows containers connects before it is ready
+                engine.accept()
 
 
 async def test_a_remote_docker_host_is_a_configuration_error(monkeypatch):

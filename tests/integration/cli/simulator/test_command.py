@@ -80,6 +80,7 @@ def test_replay_prints_a_scenario_that_run_accepts(scenario, capsys):
     assert capsys.readouterr().out == replayed
 
 
+@pytest.mark.system
 def test_number_of_jobs_does_not_change_the_output(capsys):
     outputs = []
     for jobs in ("1", "2"):
