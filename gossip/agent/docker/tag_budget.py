@@ -37,7 +37,9 @@ def allocate(
     deploy may replace all containers of a service before it undrains the service.
     """
     drained = [tag.removeprefix(SERVICE) for tag in drained_tags]
-    addresses = {service: {} for service in drained} | _by_service(servers, own_tags)
+    addresses = _by_service(servers, own_tags)
+    for service in drained:
+        addresses.setdefault(service, {})
     conflicts = {name for name in addresses if own_tags.keys() & {SERVICE + name, out_name(SERVICE + name)}}
     chosen: dict[str, list[str]] = {service: [] for service in drained if service not in conflicts}
     weights: dict[str, dict[str, Weight]] = {}
