@@ -17,6 +17,7 @@ from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded, read_text
 from gossip.settings.conversion import convert_table
 from gossip.settings.duration import Seconds
+from gossip.settings.lenient import bare
 from gossip.settings.setting import Implied, Setting, Words
 from lb.haproxy.api.client import Sockets
 from lb.haproxy.config.parser import sections
@@ -31,6 +32,7 @@ from lb.haproxy.process.inspection import (
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
+from lb.haproxy.render.binds import has_tls
 from lb.haproxy.render.https import HttpsSettings, canonical_network
 from lb.haproxy.render.renderer import Frontend, RenderConfig, with_routes
 from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_routes
@@ -54,6 +56,11 @@ MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), DEBIAN_MASTER_SOCKET)
 
 
 BACKENDS = Implied(("web",))
+TEMPLATE_SETTINGS = (
+    *("health_check", "health_check_interval", "error_page_503"),
+    *("proxy_protocol_from", "trusted_proxies", "stats_auth"),
+)
+"""The settings in ``[lb]`` that a template gets under the same name."""
 _JINJA = re.compile(
     rb"\{\{|\{%[-+]?\s*(if|for|set|macro|include|import|from|block|extends|raw|with|call|filter)\b"
 )
@@ -70,7 +77,21 @@ def _parse_backend_tables(value: object) -> dict[str, BackendSettings]:
             tables[name] = convert_table(table, BackendSettings)
         except ValueError as error:
             raise ValueError(f"{name!a:.70}: {error}") from None
+        if tables[name].tcp_listen == ():
+            raise ValueError(f'{name!a:.70}: tcp_listen is empty: write it like [":6379"]')
     return tables
+
+
+def _parse_haproxy_table(value: object) -> RenderConfig:
+    """Return the settings in the table ``[lb.haproxy]``, together with the keys that it has."""
+    if isinstance(value, RenderConfig):
+        return value
+    table = value if isinstance(value, dict) else {}
+    if "written_keys" in table:
+        raise ValueError("unknown key 'written_keys'")
+    values = {key: bare(entry) if isinstance(entry, str) else entry for key, entry in table.items()}
+    config = convert_table(values or value, RenderConfig)
+    return msgspec.structs.replace(config, written_keys=tuple(sorted(table)))
 
 
 def _parse_https_table(value: object) -> HttpsSettings:
@@ -99,7 +120,12 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     ] = ""
     listen: Annotated[
         tuple[str, ...],
-        Setting("Address on which HAProxy accepts client requests.", "--listen", "HOST:PORT", is_live=True),
+        Setting(
+            "Address on which HAProxy accepts client requests. :PORT includes IPv6.",
+            "--listen",
+            "HOST:PORT",
+            is_live=True,
+        ),
     ] = ()
     stats_bind: Annotated[
         str | None,
@@ -130,6 +156,28 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             is_live=True,
         ),
     ] = ""
+    health_check_interval: Annotated[
+        str,
+        Setting(
+            "Time between two health checks of a server, from 100ms to 1m.", default="500ms", is_live=True
+        ),
+    ] = ""
+    error_page_503: Annotated[
+        str,
+        Setting(
+            "Absolute path of the HTML page that clients get if a backend has no healthy server.",
+            default="HAProxy's own page",
+            is_live=True,
+        ),
+    ] = ""
+    proxy_protocol_from: Annotated[
+        tuple[str, ...],
+        Setting(
+            "Networks whose connections to the HTTP and HTTPS ports begin with a PROXY protocol header.",
+            is_live=True,
+            refine=canonical_network,
+        ),
+    ] = ()
     trusted_proxies: Annotated[
         tuple[str, ...],
         Setting(
@@ -367,7 +415,12 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     ] = {}
     haproxy: Annotated[
         RenderConfig,
-        Setting("Values for the template, such as timeouts and frontends.", is_table=True, is_live=True),
+        Setting(
+            "Values for the template, such as timeouts and frontends.",
+            is_table=True,
+            is_live=True,
+            parse=_parse_haproxy_table,
+        ),
     ] = RenderConfig()
 
     @property
@@ -403,31 +456,55 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return self.sockets.state_file.parent / PEER_CACHE_NAME
 
     @property
+    def http_backends(self) -> tuple[str, ...]:
+        """The backends that are not TCP services."""
+        return tuple(name for name in self.backends if not self.backend.get(name, BackendSettings()).is_tcp)
+
+    @property
+    def https_listen(self) -> tuple[str, ...]:
+        """The addresses on which HAProxy accepts HTTPS."""
+        return self.https.listen if self.https.certificates else ()
+
+    @property
     def render(self) -> RenderConfig:
-        """The values for the template. The default is a single frontend that uses the first backend."""
+        """The values for the template. The default is a single frontend that uses the first HTTP backend."""
         sockets, routes = self.sockets, parse_routes(self.routes, self.backends)
         changes: dict[str, object] = {
             "admin_socket": str(sockets.admin),
             "state_file": str(sockets.state_file),
-            "backend": self._backend_settings(),
-            "trusted_proxies": self.trusted_proxies,
+            "frontends": self._frontends(),
         }
-        changes |= {key: value for key in ("stats_auth", "health_check") if (value := getattr(self, key))}
+        changes |= {key: value for key in TEMPLATE_SETTINGS if (value := getattr(self, key))}
         if self.stats_bind is not None:
             changes["stats_bind"] = self.stats_bind or None
         config = msgspec.structs.replace(self.haproxy, **changes)
-        if self.listen or config.frontends == (Frontend(),):
-            frontend = Frontend(binds=self.listen or Frontend().binds, backend=self.backends[0])
-            config = msgspec.structs.replace(config, frontends=(frontend,))
+        config = msgspec.structs.replace(config, backend=self._backend_settings(config))
         return with_routes(config, routes) if routes else config
 
-    def _backend_settings(self) -> dict[str, BackendSettings]:
-        """Return the settings of the backends, with the default Host header of each health check."""
-        tables = dict(self.backend)
-        for name, host in hosts_by_backend(self.routes).items():
+    def _frontends(self) -> tuple[Frontend, ...]:
+        own = self.haproxy.frontends
+        # A table with only default values needs no backend called "web".
+        is_usable = own != (Frontend(),) or Frontend().backend in self.http_backends
+        if self.haproxy.is_set("frontends") and is_usable and not self.listen:
+            return own
+        binds = self.listen or Frontend().binds
+        return tuple(Frontend(binds=binds, backend=backend) for backend in self.http_backends[:1])
+
+    def _backend_settings(self, render: RenderConfig) -> dict[str, BackendSettings]:
+        """Return the settings of the backends, with the default headers of each health check."""
+        tables, hosts = dict(self.backend), hosts_by_backend(self.routes)
+        secure = {f.backend for f in render.frontends if any(map(has_tls, f.binds))}
+        if self.https_listen:
+            secure |= {frontend.backend for frontend in render.frontends[:1]}
+        if secure and self.routes:  # routes apply to all frontends
+            secure = set(self.routes.values())
+        for name in (*hosts, *sorted(secure)):
             table = tables.get(name, BackendSettings())
             if table.health_check_host is None:
-                tables[name] = msgspec.structs.replace(table, health_check_host=host)
+                table = msgspec.structs.replace(table, health_check_host=hosts.get(name))
+            if table.health_check_https is None and name in secure and not table.has_own_check_request:
+                table = msgspec.structs.replace(table, health_check_https=True)
+            tables[name] = table
         return tables
 
     def render_for_host(self, carried: Carried | None = None) -> RenderConfig:

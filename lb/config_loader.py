@@ -5,7 +5,7 @@ overrides an earlier one. Everything in the settings file outside ``[lb]`` confi
 """
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
@@ -21,9 +21,9 @@ from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import Merged, merge, replacement_warnings
 from gossip.settings.setting import Implied, settings_of
 from gossip.settings.source import Source, environment_source, flag_source, foreign_variables, table_source
-from lb.config import MAX_SOCKET_PATH, LbConfig
+from lb.config import MAX_SOCKET_PATH, TEMPLATE_SETTINGS, LbConfig
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
-from lb.haproxy.render.renderer import Frontend, check_backends
+from lb.haproxy.render.renderer import STRICT_KEYWORD, STRICT_REASON, Frontend, check_backends
 from lb.haproxy.render.routes import ALL, backends_of
 
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
@@ -32,7 +32,14 @@ DEFAULT_FILE_NAME = "lb.toml"
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
-_RENDER_ONLY = ("admin_socket", "state_file", "stats_auth", "routes", "backend", "https", "trusted_proxies")
+RENDER_ONLY = (
+    *("admin_socket", "state_file", "routes", "backend", "https"),
+    *(key for key in TEMPLATE_SETTINGS if key != "health_check"),
+)
+_OBSOLETE = {
+    "arrive_calm": "arrive_quiet sets the time between server changes",
+    "join_wait": "after a restart, a server stays until HAProxy reports it DOWN",
+}
 
 
 def load_lb_config(
@@ -88,7 +95,7 @@ def explained_lb_config(
     environ: Mapping[str, str] | None = None,
 ) -> Merged[LbConfig]:
     """Return the same settings as `load_lb_config`, together with the source of each value."""
-    merged = _with_routed_backends(_merged(overrides, config_file, environ))
+    merged = _with_implied_backends(_merged(overrides, config_file, environ))
     _check(merged.config)
     return merged
 
@@ -131,18 +138,53 @@ def conflict_warnings(
     sources = _sources(overrides, config_file, environ)
     config, origins = merge(LbConfig, sources)
     warnings = list(replacement_warnings(LbConfig, sources))
-    if config.listen and config.haproxy.frontends != (Frontend(),):
+    if config.listen and config.haproxy.is_set("frontends"):
         path = find_settings_file(config_file, environ)
         binds = ", ".join(bind.partition(" ")[0] for each in config.haproxy.frontends for bind in each.binds)
         warnings.append(
             f"{origins['listen'][-1]} replaces [[lb.haproxy.frontends]] in {path}, so these frontends "
             f"({binds}) are ignored: remove the listen setting to use them"
         )
+    unused = (*_unused_settings(config, origins), *_unused_backend_settings(config))
+    return [*warnings, *(f"{setting} has no effect{reason}" for setting, reason in unused)]
+
+
+def _unused_settings(config: LbConfig, given: Container[str]) -> Iterator[tuple[str, str]]:
+    """Yield each setting that the other settings make ineffective, with the rest of a sentence about it."""
+    haproxy, defaults = config.haproxy, LbConfig()
+    yield from (
+        (key, f": {reason}")
+        for key, reason in _OBSOLETE.items()
+        if getattr(config, key) != getattr(defaults, key)
+    )
     if config.trusted_proxies and not config.https.certificates:
-        warnings.append(
-            "trusted_proxies has no effect without [lb.https]: the forwarded headers of every peer are kept"
-        )
-    return warnings
+        yield "trusted_proxies", " without [lb.https]: the forwarded headers of every peer are kept"
+    if config.stop_haproxy_on_exit and not config.start_haproxy:
+        yield "stop_haproxy_on_exit", " without start_haproxy"
+    if config.min_servers is not None and config.min_backends not in (
+        defaults.min_backends,
+        config.min_servers,
+    ):
+        yield "min_backends", ": min_servers replaces it"
+    for key in ("health_check", "stats_bind"):
+        if key in given and haproxy.is_set(key):
+            yield f"{key} in [lb.haproxy]", f": {key} in [lb] replaces it"
+    if config.stats_auth and config.stats_bind == "":
+        yield "stats_auth", ": stats_bind turns the stats page off"
+    if any(line.split()[0] == STRICT_KEYWORD for line in haproxy.global_lines):
+        yield f"{STRICT_KEYWORD} in global_lines", f", and is left out: {STRICT_REASON}"
+
+
+def _unused_backend_settings(config: LbConfig) -> Iterator[tuple[str, str]]:
+    general = msgspec.structs.replace(
+        config.haproxy,
+        health_check=config.health_check or config.haproxy.health_check,
+        backend=config.backend,
+    )
+    for name, table in config.backend.items():
+        for key in ("health_check_host", "health_check_https"):
+            if getattr(table, key) and not general.settings_of(name).health_check:
+                yield f"{key} in [lb.backend.{name}]", " without health_check"
 
 
 def _sources(
@@ -162,13 +204,15 @@ def _merged(
     return merge(LbConfig, _sources(overrides, config_file, environ))
 
 
-def _with_routed_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
-    """Derive `backends` from the routes, unless the user has set `backends`."""
+def _with_implied_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
+    """Derive `backends` from the routes and the TCP services, unless the user has set `backends`."""
     config, origins = merged
-    if not config.routes or "backends" in origins:
+    services = sorted(name for name, table in config.backend.items() if table.is_tcp)
+    if "backends" in origins or not (config.routes or services):
         return merged
-    config = msgspec.structs.replace(config, backends=Implied(backends_of(config.routes)))
-    return Merged(config, {**origins, "backends": origins["routes"]})
+    backends = dict.fromkeys((*(backends_of(config.routes) or config.backends), *services))
+    config = msgspec.structs.replace(config, backends=Implied(backends))
+    return Merged(config, {**origins, "backends": origins["routes" if config.routes else "backend"]})
 
 
 def _read_file(path: Path) -> tuple[Source, Source]:
@@ -186,7 +230,7 @@ def _read_file(path: Path) -> tuple[Source, Source]:
         raise ConfigError(f"{path}: {misplaced[0]} is a setting of the agent: move it to the top of the file")
     source = table_source(LbConfig, path, table, TABLE)
     haproxy = source.values.get("haproxy")
-    for key in _RENDER_ONLY:
+    for key in RENDER_ONLY:
         if isinstance(haproxy, dict) and key in haproxy:
             raise ConfigError(f"{path}: set {key} in [lb], not in [lb.haproxy]")
     return table_source(AgentConfig, path, content), source
@@ -220,6 +264,24 @@ def _check(config: LbConfig) -> None:
     if frontends:
         raise ConfigError(f"frontend {frontends[0]} has no binds: add an address to listen on")
     check_backends(config.render, config.backends)
+    _check_tcp_services(config)
+
+
+def _check_tcp_services(config: LbConfig) -> None:
+    render = config.render
+    render.check_tcp_ports(config.https_listen)
+    for name in (*config.routes.values(), *(frontend.backend for frontend in render.frontends)):
+        if render.settings_of(name).is_tcp:
+            raise ConfigError(
+                f"backend {name} gets HTTP requests from a route or a frontend, but tcp_listen makes it a "
+                "TCP service: use two backends"
+            )
+    for key in ("listen", "https_listen", "health_check", "error_page_503", "proxy_protocol_from"):
+        if getattr(config, key) and not config.http_backends:
+            raise ConfigError(
+                f"{key.replace('https_listen', '[lb.https]')} needs an HTTP backend, but all backends are "
+                "TCP services: add a backend to backends"
+            )
 
 
 def _check_haproxy_access(config: LbConfig) -> None:

@@ -20,15 +20,24 @@ import trio
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import GossipError
 from gossip.settings.merge import merge
+from lb.cli.check_health import check_protocols, try_health_checks
 from lb.cli.check_result import CheckResult
-from lb.cli.check_site import check_certificates, try_health_checks
+from lb.cli.check_site import check_certificates
 from lb.config import LbConfig
 from lb.config_loader import agent_file_sources, conflict_warnings, load_lb_config
-from lb.daemon.base_config import backends_by_service, find_base_config, find_files, shares_file, variables_of
+from lb.daemon.base_config import (
+    BaseConfig,
+    backends_by_service,
+    find_base_config,
+    find_files,
+    shares_file,
+    variables_of,
+)
 from lb.daemon.https_files import HttpsFiles
 from lb.daemon.takeover_check import carried_lines_validator, validate
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import NotListeningError
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.failover.hung_servers import why_failover_is_limited
 from lb.haproxy.files.config_file import ConfigFile
@@ -86,7 +95,7 @@ def _run_checks_with_https(config: LbConfig) -> Iterator[CheckResult]:
     # manages the copies that HAProxy reads.
     with TemporaryDirectory() as directory:
         try:
-            files = HttpsFiles(config.https, Path(directory))
+            files = HttpsFiles(config.https, Path(directory), config.target.parent)
         except GossipError as error:
             yield CheckResult("HTTPS can be served", str(error))
             yield from _run_checks(config, None)
@@ -108,7 +117,9 @@ def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
         adoption = keep_accepted(
             import_settings(found.content, str(config.sockets.admin)), carried_lines_validator(file, config)
         )
-    renderer, rendered, problem = _render_sample(config, found, adoption, https)
+    source, rendered, problem = _render_sample(config, found, adoption, https)
+    renderer = None if source is None else source.renderer
+    yield from (CheckResult(warning, is_warning=True) for warning in (source.warnings if source else ()))
     yield _check_file_origin(file, found, adoption, config)
     if isinstance(renderer, ManagedBlockRenderer):
         origin = config.template or file.target
@@ -120,7 +131,7 @@ def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
     haproxy = HAProxy(config.sockets, runtime_timeout=config.runtime_timeout)
     running, master_error = trio.run(_try_request, haproxy.master.processes)
     if rendered is not None:
-        yield from _check_health_checks(renderer, config)
+        yield from _check_health_checks(renderer, rendered, config)
         if has_binary and not directory.problem:
             yield _validate(file, rendered, config, renderer)
             yield _check_runtime_updates(rendered, config)
@@ -133,22 +144,25 @@ def _run_checks(config: LbConfig, https: Https | None) -> Iterator[CheckResult]:
             problem = find_unbindable(before, rendered, variables_of(config))
             yield CheckResult("haproxy can listen on the configured addresses", problem)
     yield from _check_socket_directories(config)
-    if running is None and not config.start_haproxy:
+    if running is not None:
+        yield from _check_running(config, haproxy, renderer, rendered)
+    elif not config.start_haproxy:
         yield CheckResult("haproxy's master answers", master_error)
-    elif running is not None:
-        yield CheckResult("haproxy's master answers")
-        yield _check_files_read(config)
-        yield _check_worker(config, haproxy, will_have_socket=rendered is not None)
-        yield from _try_health_checks(config, haproxy, renderer, rendered)
 
 
-def _try_health_checks(
+def _check_running(
     config: LbConfig, haproxy: HAProxy, renderer: ConfigRenderer | None, rendered: bytes | None
 ) -> Iterator[CheckResult]:
-    """Try the configured health checks on the running HAProxy's servers."""
-    if rendered is not None and isinstance(renderer, Renderer):
-        servers, _ = trio.run(_try_request, haproxy.runtime.statistics)
-        yield from try_health_checks(config, rendered, servers or {})
+    """Check the running HAProxy, and try the configured health checks on its servers."""
+    yield CheckResult("haproxy's master answers")
+    yield _check_files_read(config)
+    yield _check_worker(config, haproxy, will_have_socket=rendered is not None)
+    view, _ = trio.run(_try_request, haproxy.observer.view)
+    if rendered is not None and view is not None:
+        is_generated = isinstance(renderer, Renderer)
+        yield from try_health_checks(
+            parse_config(rendered), config.backends, view.servers, is_generated=is_generated
+        )
 
 
 def _check_backend_choice(config: LbConfig) -> Iterator[CheckResult]:
@@ -162,8 +176,11 @@ def _check_backend_choice(config: LbConfig) -> Iterator[CheckResult]:
         yield CheckResult(f"the tag {config.backend_tag} selects each member's backend", notes=(note,))
 
 
-def _check_health_checks(renderer: ConfigRenderer | None, config: LbConfig) -> Iterator[CheckResult]:
-    """Warn about backends where an application that returns only errors would stay in rotation."""
+def _check_health_checks(
+    renderer: ConfigRenderer | None, rendered: bytes, config: LbConfig
+) -> Iterator[CheckResult]:
+    """Warn about backends whose health check would pass a broken application, or fail a working one."""
+    yield from check_protocols(parse_config(rendered), config.backends)
     if renderer is not None and (note := health_check_note(renderer, sample(config.plan()))):
         yield CheckResult(note, is_warning=True)
 
@@ -266,22 +283,18 @@ def _read_file(file: ConfigFile) -> FileOnDisk:
 
 def _render_sample(
     config: LbConfig, found: FileOnDisk, adoption: ImportResult | None, https: Https | None
-) -> tuple[ConfigRenderer | None, bytes | None, str]:
+) -> tuple[BaseConfig | None, bytes | None, str]:
     """Render the configuration with sample servers in each backend.
 
-    Return the renderer, the rendered file and an error message. The file is None if rendering failed.
+    Return the base configuration, the file and an error message. The file is None if rendering failed.
     """
-    renderer: ConfigRenderer | None = None
+    source = None
     try:
-        if adoption is None or config.read_plain_template() is not None:
-            renderer = find_base_config(config, found).renderer
-        else:
-            renderer = Renderer(config.render_for_host(adoption.carried), config.read_template())
-        if isinstance(renderer, Renderer):
-            renderer = renderer.with_https(https)
-        return renderer, check_template(renderer, config.plan(), str(config.sockets.admin)), ""
+        source = find_base_config(config, found, None if adoption is None else adoption.carried)
+        source = source.with_https(https)
+        return source, check_template(source.renderer, config.plan(), str(config.sockets.admin)), ""
     except GossipError as error:
-        return renderer, None, str(error)
+        return source, None, str(error)
 
 
 def _check_socket_directories(config: LbConfig) -> Iterator[CheckResult]:

@@ -238,7 +238,7 @@ def _print_config(
 ) -> int:
     """Print the agent's and the load balancer's settings. Each part is a valid configuration file."""
     from gossip.agent.config.printed import explain_agent
-    from gossip.settings.dump import explain
+    from lb.cli.printed_settings import explain_balancer
     from lb.config_loader import (
         agent_file_sources,
         conflict_warnings,
@@ -251,7 +251,7 @@ def _print_config(
     merged = explained_agent_config(overrides, config_files, lb_config_file=lb_config_file)
     agent = explain_agent(merged, overrides, config_files, agent_file_sources(lb_config_file))
     balancer = explained_lb_config(lb_overrides, lb_config_file)
-    for line in ("# --config-file", *agent, "", "# --lb-config", "[lb]", *explain(balancer)):
+    for line in ("# --config-file", *agent, "", "# --lb-config", "[lb]", *explain_balancer(balancer)):
         click.echo(line)
     for warning in conflict_warnings(lb_overrides, lb_config_file):
         click.echo(f"# warning: {one_line(warning)}")

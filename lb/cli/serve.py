@@ -36,7 +36,7 @@ from lb.config_loader import (
     load_haproxy_access,
     load_lb_config,
 )
-from lb.daemon.base_config import backends_by_service, lost_frontends, shares_file
+from lb.daemon.base_config import backends_by_service, find_base_config, lost_frontends, shares_file
 from lb.daemon.daemon import Daemon
 from lb.daemon.fast_start import digest_settings, save_start
 from lb.daemon.supervision import make_supervisor, start_of, stop_haproxy
@@ -100,6 +100,7 @@ def prepare(config: LbConfig) -> None:
                 allowed=config.take_over,
                 refuse=carried_lines_validator(file, config),
             )
+        _log_warnings(find_base_config(config, found).warnings)
     finally:
         file.close()
 
@@ -234,8 +235,8 @@ def main(
         def reload(balancer: Daemon) -> AgentConfig:
             fresh = load()
             fresh_lb = load_lb_config(lb_overrides, lb_config_file, os.environ)
-            _log_warnings(conflict_warnings(lb_overrides, lb_config_file))
             prepared = balancer.prepare_reload(fresh_lb)
+            _log_warnings([*conflict_warnings(lb_overrides, lb_config_file), *prepared.source.warnings])
             trio.from_thread.run(balancer.reconfigure, fresh_lb, prepared)
             handler.setLevel(LEVELS[fresh.log_level])
             return fresh

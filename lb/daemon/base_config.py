@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.config import LbConfig
+from lb.daemon.host_facts import make_renderer
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import has_managed_block
@@ -31,11 +32,14 @@ from lb.haproxy.render.https import Https, is_https_line
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
+from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
 
 _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 """The start of a route's condition, up to the end of its sample expression."""
+_USED_WITH_ANY_FILE = ("retry_non_idempotent",)
+"""The keys of ``[lb.haproxy]`` that need no warning with a user-managed file."""
 
 
 class BaseConfig(Struct, frozen=True):
@@ -50,6 +54,7 @@ class BaseConfig(Struct, frozen=True):
     followed: Path | None = None
     is_shared: bool = False  # whether HAProxy reads `followed` itself
     files: FileSet = FileSet()
+    warnings: tuple[str, ...] = ()  # the settings that cannot be applied as written, each with the reason
 
     def renewed(self, config: LbConfig, content: bytes, files: FileSet) -> "BaseConfig":
         """Return the base configuration after the user-managed file or HAProxy's other `files` have changed.
@@ -158,12 +163,11 @@ def _route_rule_key(rule: str) -> str:
 
 def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:
     """Return the backends that members can join only with a service tag, and a hint on how to set it."""
-    first, *others = config.backends
+    _, *others = config.backends
     if config.backend_tag is not None or not others:
         return (), ""
     return tuple(others), (
-        f"members with the tags role and port serve in {first}; the agents of the others need "
-        f"--service {others[0]}=PORT, or the tag svc.{others[0]}=PORT"
+        f"start the agents of their hosts with --service {others[0]}=PORT, or the tag svc.{others[0]}=PORT"
     )
 
 
@@ -194,8 +198,10 @@ def variables_of(config: LbConfig) -> Mapping[str, str] | None:
     )
 
 
-def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
-    """Return the base configuration for these settings and the haproxy.cfg on disk.
+def find_base_config(config: LbConfig, found: FileOnDisk, carried: Carried | None = None) -> BaseConfig:
+    """Return the base configuration for these settings and the haproxy.cfg on disk. This function blocks.
+
+    `carried` is as for `LbConfig.render_for_host`.
 
     Raises:
         ConfigError: the template or user-managed file cannot be read or used.
@@ -209,7 +215,8 @@ def find_base_config(config: LbConfig, found: FileOnDisk) -> BaseConfig:
         files = find_files(config)
     except ConfigError:
         files = FileSet()  # a template's servers do not depend on the other files
-    return BaseConfig(Renderer(config.render_for_host(), config.read_template()), config, files=files)
+    renderer, warnings = make_renderer(config, found, files, carried)
+    return BaseConfig(renderer, config, files=files, warnings=warnings)
 
 
 def _from_user_config(
@@ -221,10 +228,15 @@ def _from_user_config(
         "--stats-bind": config.stats_bind,
         "--health-check": config.health_check,
         "--trusted-proxy": config.trusted_proxies,
+        **{
+            key: getattr(config, key)
+            for key in ("health_check_interval", "error_page_503", "proxy_protocol_from")
+        },
     }
     if ignored := [flag for flag, value in flags.items() if value]:
+        kind = "flag" if ignored[0].startswith("--") else "setting"
         raise ConfigError(
-            f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the flag"
+            f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the {kind}"
         )
     if config.https.certificates:
         raise ConfigError(f"[lb.https] has no effect on {path}: write the bind line into that file instead")
@@ -246,4 +258,9 @@ def _from_user_config(
         )
     except ConfigError as error:
         raise ConfigError(f"cannot add servers to {path}: {error}") from error
-    return BaseConfig(renderer, config, path, is_shared, files)
+    unused = [
+        f"{key} in [lb.haproxy]" for key in config.haproxy.written_keys if key not in _USED_WITH_ANY_FILE
+    ]
+    unused += ["stats_auth"] if config.stats_auth else []
+    warnings = tuple(f"{setting} has no effect on {path}: write it into that file" for setting in unused)
+    return BaseConfig(renderer, config, path, is_shared, files, warnings)

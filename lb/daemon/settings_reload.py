@@ -13,6 +13,8 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import PlanConfig
 from lb.state_files.directory import SwapError
@@ -55,7 +57,9 @@ def validate_reload(
         raise ConfigError(problem)
     if config.backends == running.backends or config.routes == running.routes:
         return SettingsReload(source, https)
-    interim = msgspec.structs.replace(config, routes=running.routes, backend=config.render.backend)
+    # The new backends get their health checks now, although their routes come later.
+    tables = source.renderer.config.backend if isinstance(source.renderer, Renderer) else config.backend
+    interim = msgspec.structs.replace(config, routes=running.routes, backend=tables)
     return SettingsReload(source, https, find_base_config(interim, found))
 
 
@@ -80,6 +84,9 @@ def _with_live_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:
     no backend, so a new route must not move those members to another backend while they serve requests.
     """
     live = {key: getattr(fresh, key) for key in LIVE_SETTINGS}
+    # A removed TCP service loses its port. It must not become an HTTP backend and get HTTP health checks.
+    removed = (name for name, table in running.backend.items() if table.is_tcp and name not in fresh.backends)
+    live["backend"] = {**dict.fromkeys(removed, BackendSettings(tcp_listen=())), **fresh.backend}
     backends = dict.fromkeys((*running.backends, *fresh.backends))
     return msgspec.structs.replace(running, **live, backends=type(running.backends)(backends))
 

@@ -70,6 +70,15 @@ class Proxy(Struct, frozen=True):
         return line is not None and line.words[0] != "no"
 
     @property
+    def is_in_maintenance(self) -> bool:
+        """Whether HAProxy answers every request with status 503 by itself."""
+        for line in self.effective_lines:
+            is_unconditional = "if" not in line.words and "unless" not in line.words
+            if line.words[:4] == ("http-request", "return", "status", "503") and is_unconditional:
+                return True
+        return False
+
+    @property
     def default_options(self) -> tuple[str, ...]:
         """The words of all ``default-server`` lines, without that keyword."""
         lines = (line for line in self.effective_lines if line.words[0] == "default-server")

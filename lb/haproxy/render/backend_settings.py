@@ -8,10 +8,13 @@ from gossip.drain.turns import parse_max_unavailable
 from gossip.errors import ConfigError
 from lb.haproxy.render.values import (
     check_balance,
+    check_bind,
     check_duration,
     check_health_check,
+    check_interval,
     check_lines,
     check_name,
+    check_page_path,
 )
 
 TIMEOUTS = ("connect", "server", "tunnel", "check")
@@ -27,6 +30,11 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     health_check: str | None = None  # "" checks only that the port is open
     health_check_host: str | None = None  # by default the host of the backend's route; "" sends no Host
+    health_check_https: bool | None = None  # by default whether clients reach the backend over HTTPS
+    health_check_interval: str | None = None
+    tcp_listen: tuple[str, ...] | None = None  # makes the backend a TCP service on these addresses
+    maintenance: bool = False
+    maintenance_page: str | None = None  # the path of a file
     balance: str | None = None
     sticky_cookie: str | None = None  # "" turns session persistence off
     timeout_connect: str | None = None
@@ -43,6 +51,12 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise ConfigError(
                 f"health_check_host {self.health_check_host!a:.80}: write it like shop.example.com"
             )
+        if self.health_check_interval is not None:
+            check_interval(self.health_check_interval)
+        if self.maintenance_page is not None:
+            check_page_path("maintenance_page", self.maintenance_page)
+        if self.is_tcp:
+            self._check_tcp_service()
         if self.balance is not None:
             check_balance(self.balance)
         if self.sticky_cookie:
@@ -55,6 +69,29 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
                 max_unavailable_text(self.max_unavailable)
             except ValueError as error:
                 raise ConfigError(f"max_unavailable: {error}") from None
+
+    def _check_tcp_service(self) -> None:
+        for bind in self.tcp_listen or ():
+            check_bind("tcp_listen", bind)
+        for key in ("sticky_cookie", "maintenance", "maintenance_page"):
+            if getattr(self, key):
+                raise ConfigError(
+                    f"{key} needs HTTP, but tcp_listen makes this a TCP service: remove one of them"
+                )
+        if self.timeout_server is not None:
+            raise ConfigError("timeout_server has no effect on a TCP service: set timeout_tunnel")
+
+    @property
+    def is_tcp(self) -> bool:
+        """Whether the backend is a TCP service."""
+        return self.tcp_listen is not None
+
+    @property
+    def has_own_check_request(self) -> bool:
+        """Whether `lines` define how the health check is sent. HAProxy rejects a second request."""
+        return any(
+            line.split()[:2] in (["http-check", "send"], ["http-check", "connect"]) for line in self.lines
+        )
 
     @property
     def timeouts(self) -> dict[str, str]:

@@ -7,7 +7,8 @@ which file a worker has loaded. The digest is computed with the digest fields bl
 """
 
 import re
-from collections.abc import Mapping, Sequence, Set
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence, Set
 from importlib.resources import files
 from traceback import walk_tb
 from typing import Protocol
@@ -21,7 +22,14 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parser import BLANK_DIGEST, count_digests, set_digest
-from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.backend_rules import (
+    DEFAULT_MAINTENANCE_PAGE,
+    check_rules,
+    cookie_rules,
+    named_server_rule,
+)
+from lb.haproxy.render.backend_settings import TIMEOUTS, BackendSettings
+from lb.haproxy.render.binds import check_distinct, has_tls, with_ipv6
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
 from lb.haproxy.render.routes import (
     NO_ROUTE,
@@ -34,18 +42,22 @@ from lb.haproxy.render.routes import (
 )
 from lb.haproxy.render.values import (
     UNPRINTABLE,
+    acl_lines,
     check_balance,
+    check_bind,
     check_duration,
     check_health_check,
+    check_interval,
     check_lines,
     check_name,
+    check_page_path,
     check_path,
     is_bind,
     is_loopback_bind,
     with_method,
 )
 from lb.haproxy.render.verify_output import inspect
-from lb.policy.plan import Plan, Server
+from lb.policy.plan import Backend, Plan, Server
 from lb.policy.validation import is_safe_name
 
 MAX_SOCKET_PATH = 91
@@ -53,11 +65,24 @@ MAX_SOCKET_PATH = 91
 MAX_FILE_PATH = 1000
 """Maximum length of a path that the template prints. Real paths are much shorter."""
 TEMPLATE_NAME = "haproxy.cfg.j2"
-DEFAULT_CHECK_TIMEOUT = "300ms"
 HTTP_CHECK_TIMEOUT = "2s"
-"""Replaces `DEFAULT_CHECK_TIMEOUT` for an HTTP check. An application that takes 400 ms is not down."""
-DEFAULT_TUNNEL_TIMEOUT = "1h"
+"""The default of `timeout_check` for an HTTP check. An application that takes 400 ms is not down."""
+STRICT_KEYWORD = "zero-warning"
+STRICT_REASON = "HAProxy warns about each server that is down at a reload, and would then refuse to reload"
 
+_BACKEND_KEYS = (
+    *("health_check", "health_check_host", "health_check_interval"),
+    *("balance", "sticky_cookie", "timeouts", "lines"),
+)
+"""The settings of a backend that a template gets under their own names."""
+_VARIABLE_OF = {
+    "sticky_cookie": "backend.rules",
+    "maintenance": "backend.rules",
+    "maintenance_page": "backend.rules",
+    "tcp_listen": "tcp_services",
+    **{f"timeout_{name}": "backend.timeouts" for name in TIMEOUTS},
+}
+"""The template variables for the other settings of a backend."""
 _SAFE = re.compile(r"[A-Za-z0-9_.:/*@\[\]+=,~-]+")
 _LOG = re.compile(r"[A-Za-z0-9_.:/@<>\[\]-]+( [A-Za-z0-9_.:/@<>\[\]-]+)*")
 
@@ -85,6 +110,8 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     backend: dict[str, BackendSettings] = {}  # by the backend's name
     https: Https | None = None  # applies to the first frontend
     trusted_proxies: tuple[str, ...] = ()
+    proxy_protocol_from: tuple[str, ...] = ()
+    error_page_503: str = ""  # the path of a file
     stats_bind: str | None = "127.0.0.1:8404"
     stats_auth: str = ""  # USER:PASSWORD for the stats page; "" for none
     admin_socket: str = "/run/haproxy/admin.sock"
@@ -96,26 +123,35 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     defaults_lines: tuple[str, ...] = ()
     balance: str = "roundrobin"
     health_check: str = ""  # such as "/healthz" or "GET /healthz"; "" to check only that the port is open
+    health_check_interval: str = "500ms"
     sticky_cookie: str = ""  # name of the cookie for session persistence; "" for none
     retry_non_idempotent: bool = False
     hard_stop_after: str = "5m"
-    # The built-in template writes ``close-spread-time`` only if this value is not the default, because that
-    # option makes each reload close connections that clients are about to reuse.
+    # The built-in template writes ``close-spread-time`` only if this value is set, because that option makes
+    # each reload close connections that clients are about to reuse.
     close_spread_time: str = "30s"
     timeout_connect: str = "500ms"
     timeout_client: str = "30s"
     timeout_server: str = "30s"
-    timeout_tunnel: str = DEFAULT_TUNNEL_TIMEOUT
-    timeout_check: str = DEFAULT_CHECK_TIMEOUT
+    timeout_tunnel: str = "1h"
+    timeout_check: str = "300ms"
     timeout_http_request: str = "10s"
     timeout_http_keep_alive: str = "10s"
+    written_keys: tuple[str, ...] = ()  # the keys that the operator wrote, even with their default values
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
         _check_frontends(self.frontends)
         _check_stats(self.stats_bind, self.stats_auth)
         check_health_check(self.health_check)
+        check_interval(self.health_check_interval)
         check_trusted_proxies(self.trusted_proxies)
+        try:
+            check_trusted_proxies(self.proxy_protocol_from)
+        except ConfigError as error:
+            raise ConfigError(str(error).replace("trusted_proxies", "proxy_protocol_from", 1)) from None
+        if self.error_page_503:
+            check_page_path("error_page_503", self.error_page_503)
         for field in ("user", "group", "sticky_cookie"):
             if value := getattr(self, field):
                 check_name(field, value)
@@ -129,22 +165,62 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             if field.startswith("timeout_") or field in ("hard_stop_after", "close_spread_time"):
                 check_duration(field, getattr(self, field))
 
+    def is_set(self, key: str) -> bool:
+        """Return whether the value of `key` was chosen, as opposed to being a default."""
+        return key in self.written_keys or getattr(self, key) != getattr(DEFAULTS, key)
+
+    @property
+    def effective(self) -> "RenderConfig":
+        """The settings with the defaults that depend on other settings, as a template prints them."""
+        needs_longer_timeout = self.health_check and not self.is_set("timeout_check")
+        return replace(
+            self,
+            health_check=with_method(self.health_check),
+            timeout_check=HTTP_CHECK_TIMEOUT if needs_longer_timeout else self.timeout_check,
+            global_lines=tuple(line for line in self.global_lines if line.split()[0] != STRICT_KEYWORD),
+        )
+
     def settings_of(self, backend: str) -> BackendSettings:
         """Return the settings of `backend`, completed with the general settings.
 
-        A timeout stays None if the backend inherits it from the ``defaults`` section.
+        A timeout or an interval stays None if the backend inherits it from the ``defaults`` section.
         """
         own = self.backend.get(backend, BackendSettings())
-        needs_longer_timeout = (
-            own.health_check and not self.health_check and self.timeout_check == DEFAULT_CHECK_TIMEOUT
-        )
+        general = DEFAULTS if own.is_tcp else self  # the general health check and cookie need HTTP
+        health_check = general.health_check if own.health_check is None else own.health_check
+        needs_longer_timeout = health_check and not general.health_check and not self.is_set("timeout_check")
         return replace(
             own,
-            health_check=with_method(self.health_check if own.health_check is None else own.health_check),
+            health_check=with_method(health_check),
             balance=own.balance or self.balance,
-            sticky_cookie=self.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
+            sticky_cookie=general.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
             timeout_check=own.timeout_check or (HTTP_CHECK_TIMEOUT if needs_longer_timeout else None),
         )
+
+    def binds(self, https_listen: Sequence[str]) -> Iterator[tuple[str, str]]:
+        """Yield the name of the setting and the address of each listener other than the stats page."""
+        yield from (("listen", bind) for frontend in self.frontends for bind in frontend.binds)
+        yield from (("listen", bind) for bind in https_listen)
+        for name, settings in self.backend.items():
+            yield from ((f"tcp_listen in [lb.backend.{name}]", bind) for bind in settings.tcp_listen or ())
+
+    def check_tcp_ports(self, https_listen: Sequence[str]) -> None:
+        """Verify that each TCP service has a port of its own.
+
+        Raises:
+            ConfigError: a TCP service shares its address with another listener.
+        """
+        stats = [] if self.stats_bind is None else [("stats_bind", self.stats_bind)]
+        binds = list(self.binds(https_listen))
+        check_distinct(binds)
+        check_distinct([*stats, *((owner, bind) for owner, bind in binds if owner != "listen")])
+
+
+class HostFacts(Struct, frozen=True):
+    """What gossip-lb has found on this host for a `RenderConfig`."""
+
+    ipv6_ports: frozenset[int] = frozenset()  # the ports on which ``:PORT`` can include IPv6
+    pages: Mapping[str, str] = {}  # the `page_arguments` of each page, by the path of its file
 
 
 class Rendered(Struct, frozen=True):
@@ -178,9 +254,14 @@ class Renderer:
         ConfigError: the template has a syntax error.
     """
 
-    __slots__ = ("_config", "_template", "_text", "_variables")
+    __slots__ = ("_template", "_text", "config", "host")
 
-    def __init__(self, config: RenderConfig, template: str | None = None) -> None:
+    def __init__(
+        self,
+        config: RenderConfig,
+        template: str | None = None,
+        host: HostFacts = HostFacts(),  # noqa: B008 - frozen
+    ) -> None:
         """Compile `template`, or the built-in template if it is None."""
         text = default_template() if template is None else template
         _check_support(config, text)
@@ -193,14 +274,11 @@ class Renderer:
             keep_trailing_newline=True,
             finalize=refuse_unsafe,
         )
-        self._config, self._text = config, text
+        self.config, self._text, self.host = config, text, host
         try:
             self._template = environment.from_string(text)
         except TemplateSyntaxError as error:
             raise ConfigError(f"cannot read the template: line {error.lineno}: {error.message}") from error
-        self._variables: Mapping[str, object] = to_builtins(
-            replace(config, health_check=with_method(config.health_check))
-        )
 
     def with_https(self, https: Https | None) -> "Renderer":
         """Return a renderer with the same template and settings that serves `https`.
@@ -208,9 +286,19 @@ class Renderer:
         Raises:
             ConfigError: the template does not support HTTPS.
         """
-        return (
-            self if https == self._config.https else Renderer(replace(self._config, https=https), self._text)
-        )
+        if https == self.config.https:
+            return self
+        return Renderer(replace(self.config, https=https), self._text, self.host)
+
+    def unused_keys(self) -> list[str]:
+        """Return the settings that the operator has written, and that the template never prints."""
+        keys = list(self.config.written_keys)
+        keys += [key for key in ("health_check", "stats_auth") if getattr(self.config, key)]
+        return [key for key in dict.fromkeys(keys) if not self._prints(key)]
+
+    def _prints(self, key: str) -> bool:
+        indirect = {"close_spread_time": "global_defaults", "sticky_cookie": "backend.rules"}
+        return any(name in self._text for name in (key, indirect.get(key, key)))
 
     def render(self, plan: Plan) -> Rendered:
         """Return the file for `plan`.
@@ -219,7 +307,7 @@ class Renderer:
             ConfigError: the template uses an undefined value or prints a forbidden one, or a frontend names a
                 backend that the plan does not have.
         """
-        check_backends(self._config, sorted(backend.name for backend in plan.backends))
+        check_backends(self.config, sorted(backend.name for backend in plan.backends))
         blank = self._render(plan).encode()
         if count_digests(blank) != 1:
             raise ConfigError(
@@ -233,34 +321,35 @@ class Renderer:
         return inspect(content, self.render(plan.emptied()).content, plan)
 
     def _render(self, plan: Plan) -> str:
-        backends = tuple(
-            {
-                "name": backend.name,
-                **_backend_variables(self._config.settings_of(backend.name)),
-                "use_server": use_server_rule(backend.name),
-                "servers": tuple(map(_server_variables, backend.servers)),
-            }
-            for backend in plan.backends
-        )
+        config = self.config.effective
+        cookies = Counter(config.settings_of(backend.name).sticky_cookie or "" for backend in plan.backends)
+        shared_cookies = {cookie for cookie, count in cookies.items() if count > 1}
+        backends = [self._backend_variables(backend, shared_cookies) for backend in plan.backends]
+        services = [b.name for b in plan.backends if config.settings_of(b.name).is_tcp]
         *names, stats_name = _frontend_names(
-            [*(frontend.name for frontend in self._config.frontends), "stats"],
+            [*(frontend.name for frontend in config.frontends), *services, "stats"],
             {b.name for b in plan.backends},
         )
-        frontends = [
-            {**_frontend_variables(self._config, frontend), "name": name}
-            for frontend, name in zip(self._config.frontends, names, strict=True)
-        ]
-        routes = self._config.routes
-        uses_map = not has_restricted_socket("\n".join((self._text, *self._config.global_lines)))
+        frontends = [self._frontend_variables(*pair) for pair in zip(config.frontends, names, strict=False)]
+        service_frontends = dict(zip(services, names[len(frontends) :], strict=True))
+        routes = config.routes
+        uses_map = not has_restricted_socket("\n".join((self._text, *config.global_lines)))
         try:
             return self._template.render(
-                config={**self._variables, "frontends": frontends},
+                config={**to_builtins(config), "frontends": frontends},
+                global_defaults=tuple(_global_defaults(config)),
+                error_page=self.host.pages.get(config.error_page_503, ""),
                 stats_name=stats_name,
                 no_route=NO_ROUTE,
                 route_rules=route_rules(routes),
                 route_lookup=route_lookup(routes) if uses_map else linear_lookup(routes),
                 route_table=route_table(routes) if uses_map else (),
-                backends=backends,
+                backends=[backend for backend in backends if backend["name"] not in services],
+                tcp_services=[
+                    {**variables, "frontend": service_frontends[backend.name]}
+                    for backend, variables in zip(plan.backends, backends, strict=True)
+                    if backend.name in services
+                ],
                 digest=BLANK_DIGEST,
                 backends_digest=plan.digest,
             )
@@ -274,6 +363,45 @@ class Renderer:
             raise ConfigError(
                 f"cannot render the template: {error} (line {_template_line(error)})"
             ) from error
+
+    def _backend_variables(self, backend: Backend, shared_cookies: Set[str]) -> dict[str, object]:
+        settings = self.config.settings_of(backend.name)
+        rules, last_rules = [], []
+        if settings.maintenance:
+            pages = self.host.pages
+            page = pages.get(
+                settings.maintenance_page or self.config.error_page_503, DEFAULT_MAINTENANCE_PAGE
+            )
+            rules.append(f"http-request return status 503 {page}")
+        if cookie := settings.sticky_cookie:
+            # A browser has one cookie of each name, so backends with the same name would overwrite it.
+            own_cookie = f"{cookie}_{backend.name}" if cookie in shared_cookies else cookie
+            rules += cookie_rules(cookie, own_cookie)
+            last_rules.append(named_server_rule(own_cookie))
+        return {
+            **{key: getattr(settings, key) for key in _BACKEND_KEYS},
+            "name": backend.name,
+            "binds": tuple(with_ipv6(settings.tcp_listen or (), self.host.ipv6_ports)),
+            "check_rules": tuple(check_rules(settings)),
+            "rules": rules,
+            "use_server": use_server_rule(backend.name),
+            "cookie_server_rules": last_rules,
+            "servers": tuple(map(_server_variables, backend.servers)),
+        }
+
+    def _frontend_variables(self, frontend: Frontend, name: str) -> dict[str, object]:
+        config, binds = self.config, frontend.binds
+        has_forwardfor = any(line.split()[:2] == ["option", "forwardfor"] for line in config.defaults_lines)
+        is_edge = config.https is not None
+        rules = [
+            *_proxy_protocol_rules(config.proxy_protocol_from),
+            *forwarding_rules(config.trusted_proxies, is_edge=is_edge, has_forwardfor=has_forwardfor),
+        ]
+        if config.https is not None and frontend == config.frontends[0]:
+            binds += config.https.binds
+            rules += config.https.rules()
+        binds = tuple(with_ipv6(binds, self.host.ipv6_ports))
+        return {"name": name, "binds": binds, "backend": frontend.backend, "rules": tuple(rules)}
 
 
 def with_routes(config: RenderConfig, routes: Sequence[Route]) -> RenderConfig:
@@ -338,18 +466,23 @@ def _check_support(config: RenderConfig, template: str) -> None:
             "(see 'gossip-lb template' for an example), or remove the routes"
         )
     needed = [("[lb.https]", "frontend.rules")] if config.https else []
-    if config.timeout_tunnel != DEFAULT_TUNNEL_TIMEOUT:
-        needed.append(("timeout_tunnel", "config.timeout_tunnel"))
+    general = {
+        "timeout_tunnel": "config.timeout_tunnel",
+        "health_check_interval": "config.health_check_interval",
+        "proxy_protocol_from": "frontend.rules",
+        "error_page_503": "error_page",
+    }
+    needed += [pair for pair in general.items() if getattr(config, pair[0]) != getattr(DEFAULTS, pair[0])]
     for name, settings in config.backend.items():
-        # Skip health_check_host: gossip-lb may have derived it from a route, so the operator may never have
-        # set it.
-        keys = to_builtins(replace(settings, max_unavailable=None, health_check_host=None))
+        # gossip-lb may have derived the check's headers, so the operator may never have set them.
+        own = replace(settings, max_unavailable=None, health_check_host=None, health_check_https=None)
         needed += [
-            (f"{key} in [lb.backend.{name}]", "backend.timeouts" if "timeout" in key else f"backend.{key}")
-            for key in keys
+            (f"{key} in [lb.backend.{name}]", _VARIABLE_OF.get(key, f"backend.{key}"))
+            for key in to_builtins(own)
         ]
     for setting, variable in needed:
-        if variable not in template:
+        has_own_cookie_line = setting.startswith("sticky_cookie") and "backend.sticky_cookie" in template
+        if variable not in template and not has_own_cookie_line:
             raise ConfigError(
                 f"{setting} has no effect on the template: use {variable} in your template "
                 "(see 'gossip-lb template' for an example), or remove the setting"
@@ -360,20 +493,23 @@ def _server_variables(server: Server) -> dict[str, object]:
     return {"name": server.name, "address": server.address, "id": server.id, "weight": server.weight}
 
 
-def _backend_variables(settings: BackendSettings) -> dict[str, object]:
-    keys = ("health_check", "health_check_host", "balance", "sticky_cookie", "timeouts", "lines")
-    return {key: getattr(settings, key) for key in keys}
+def _global_defaults(config: RenderConfig) -> Iterator[str]:
+    """Yield the lines of ``global`` that depend on other settings. The operator's lines follow them."""
+    keywords = {line.split()[0] for line in config.global_lines}
+    if keywords.isdisjoint(("maxconn", "ulimit-n", "fd-hard-limit")):
+        # HAProxy before 3.0 sizes its tables by the descriptor limit, which can be a billion in a container.
+        yield "fd-hard-limit 1048576"
+    if config.https is not None or any(has_tls(bind) for _, bind in config.binds(())):
+        yield "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"  # all with forward secrecy
+    if config.is_set("close_spread_time"):
+        yield f"close-spread-time {config.close_spread_time}"
 
 
-def _frontend_variables(config: RenderConfig, frontend: Frontend) -> dict[str, object]:
-    binds = frontend.binds
-    has_forwardfor = any(line.split()[:2] == ["option", "forwardfor"] for line in config.defaults_lines)
-    is_edge = config.https is not None
-    rules = tuple(forwarding_rules(config.trusted_proxies, is_edge=is_edge, has_forwardfor=has_forwardfor))
-    if config.https is not None and frontend == config.frontends[0]:
-        binds += config.https.binds
-        rules += tuple(config.https.rules())
-    return {"binds": binds, "backend": frontend.backend, "rules": rules}
+def _proxy_protocol_rules(networks: Sequence[str]) -> Iterator[str]:
+    """Yield the lines that expect a PROXY header from `networks`. Other peers cannot forge an address."""
+    if networks:
+        yield from acl_lines("proxy_protocol_peer src", networks)
+        yield "tcp-request connection expect-proxy layer4 if proxy_protocol_peer"
 
 
 def _frontend_names(names: Sequence[str], backends: Set[str]) -> list[str]:
@@ -404,12 +540,7 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
     for frontend in frontends:
         check_name("frontend", frontend.name)
         for bind in frontend.binds:
-            address, _, options = bind.partition(" ")
-            if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
-                raise ConfigError(
-                    f"bind {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, optionally "
-                    "followed by HAProxy bind options"
-                )
+            check_bind("bind", bind)
 
 
 def _check_stats(bind: str | None, auth: str) -> None:
@@ -429,3 +560,6 @@ def _template_line(error: Exception) -> int:
     """Return the template line that raised `error`. Jinja2 rewrites tracebacks to include that line."""
     frames = walk_tb(error.__traceback__)
     return [0, *(line for frame, line in frames if frame.f_code.co_filename == "<template>")][-1]
+
+
+DEFAULTS = RenderConfig()

@@ -216,6 +216,12 @@ def backends_of(routes: Mapping[str, str]) -> tuple[str, ...]:
     return tuple(sorted({*routes.values()}, key=lambda name: (name != routes.get(ALL), name)))
 
 
+def routed_hosts(routes: Mapping[str, str], backend: str) -> set[str]:
+    """Return the hosts, which may be wildcards, of the routes to `backend`. Without routes, it gets all."""
+    patterns = _backends_by_pattern(routes.items())
+    return {pattern.host for pattern, target in patterns.items() if target == backend} if routes else {ALL}
+
+
 def hosts_by_backend(routes: Mapping[str, str]) -> dict[str, str]:
     """Return a host name for each backend that has a route with an exact host.
 

@@ -5,10 +5,12 @@ a line or a section. A failed check raises `ConfigError` with the name of the se
 """
 
 import re
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_address
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import SECTIONS, split_words
+from lb.haproxy.config.proxy import seconds_of
 from lb.policy.validation import is_safe_name, parse_port
 
 BALANCE = ("roundrobin", "leastconn", "first", "random")
@@ -17,6 +19,9 @@ MAX_LINE = 16_000
 """Maximum length of a line that the operator adds. HAProxy itself limits a line only to 64 words."""
 MAX_CARRIED_LINES = 500
 """Maximum number of lines that the operator or a take-over adds to one section."""
+MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = "100ms", "1m"
+MAX_PATTERNS_PER_LINE = 32
+"""HAProxy limits a line to 64 words. Several ``acl`` lines with one name form a single ACL."""
 UNPRINTABLE = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 _FORBIDDEN_KEYWORDS = ("daemon", "master-worker")
 """HAProxy must stay in the foreground of the process that started it."""
@@ -35,6 +40,22 @@ def check_duration(field: str, value: str) -> None:
     """Check that `value` is a duration in HAProxy's notation."""
     if not is_duration(value):
         raise ConfigError(f"{field} {value!r}: write it like 500ms, 30s or 5m")
+
+
+def check_interval(value: str) -> None:
+    """Check that `value` is a time between two health checks that is neither a flood nor a long outage."""
+    check_duration("health_check_interval", value)
+    seconds, least, most = (seconds_of(text) or 0 for text in (value, MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL))
+    if not least <= seconds <= most:
+        raise ConfigError(
+            f"health_check_interval {value!r}: use from {MIN_CHECK_INTERVAL} to {MAX_CHECK_INTERVAL}"
+        )
+
+
+def check_page_path(field: str, path: str) -> None:
+    """Check the path of a page. Any printable character is allowed, because HAProxy never opens the file."""
+    if not path.startswith("/") or not path.isprintable():
+        raise ConfigError(f"{field} {path!a:.80}: use the absolute path of an HTML file")
 
 
 def check_name(field: str, value: str) -> None:
@@ -91,6 +112,23 @@ def is_bind(text: str) -> bool:
     """Return whether `text` is an address to listen on, such as ``*:80``, ``:80`` or ``[::1]:80``."""
     found = _BIND.fullmatch(text)
     return found is not None and parse_port(found[3]) is not None and _is_host(found[1] or found[2])
+
+
+def check_bind(field: str, bind: str) -> None:
+    """Check that `bind` is an address to listen on, optionally followed by options of HAProxy's ``bind``."""
+    address, _, options = bind.partition(" ")
+    if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
+        raise ConfigError(
+            f"{field} {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, optionally "
+            "followed by HAProxy bind options"
+        )
+
+
+def acl_lines(start: str, patterns: Iterable[str]) -> Iterator[str]:
+    """Yield the lines of an ACL. `start` is its name and its sample, and `patterns` are safe words."""
+    patterns = list(patterns)
+    for first in range(0, len(patterns), MAX_PATTERNS_PER_LINE):
+        yield f"acl {start} {' '.join(patterns[first : first + MAX_PATTERNS_PER_LINE])}"
 
 
 def is_loopback_bind(bind: str) -> bool:

@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
+from lb.haproxy.render.renderer import STRICT_KEYWORD, STRICT_REASON
 from lb.haproxy.render.resilience_defaults import OPTIONS
 from lb.haproxy.render.values import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.policy.validation import is_safe_name
@@ -28,6 +29,7 @@ _REJECTED_GLOBAL = {
     "close-spread-time": "a reload would close idle connections that clients are about to reuse",
     "daemon": "HAProxy stays in the foreground, or it would outlive its supervisor",
     "master-worker": "HAProxy is started with -W",
+    STRICT_KEYWORD: STRICT_REASON,
     "nbproc": "master-worker mode has one worker",
 }
 _TEMPLATE_LINES = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")

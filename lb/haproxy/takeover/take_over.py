@@ -6,7 +6,7 @@ haproxy.cfg is generated from then on. If ``.lb.carried`` is deleted, those line
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Set
 from pathlib import Path
 
 import msgspec
@@ -25,6 +25,12 @@ log = logging.getLogger("lb.deploy.take_over")
 CARRIED_NAME = ".lb.carried"
 BACKUP = "bak"
 MAX_LOGGED_LOSSES = 50
+_LINE_OF_SETTING = {
+    **{key: key.replace("_", "-").replace("timeout-", "timeout ") for key in (*SETTINGS, "timeout_tunnel")},
+    "log": "log",
+    "error_page_503": "errorfile 503",
+}
+"""The start of the line in haproxy.cfg that does the same as each setting."""
 
 
 class TakeOver(Struct, frozen=True):
@@ -140,27 +146,28 @@ def _import_from_backup(directory: Path) -> tuple[Carried, Path | None]:
 
 
 def with_carried(config: RenderConfig, carried: Carried) -> RenderConfig:
-    """Return `config` plus the carried settings and lines. Non-default values in `config` take priority.
+    """Return `config` plus the carried settings and lines. The operator's settings take priority.
 
     Raises:
         ConfigError: a carried setting or line cannot be used.
     """
-    defaults = {field.name: field.default for field in msgspec.structs.fields(RenderConfig)}
-    changes: dict[str, object] = {
-        key: value
-        for key, value in carried.settings.items()
-        if key in SETTINGS and getattr(config, key) == defaults[key]
-    }
-    if any(line.startswith("log ") for line in carried.global_lines):
-        changes["log"] = ""
+    settings = {key: value for key, value in carried.settings.items() if key in SETTINGS}
+    changes: dict[str, object] = {key: value for key, value in settings.items() if not config.is_set(key)}
+    changes["written_keys"] = (*config.written_keys, *changes)  # an imported value is not a default either
     # The template prints carried lines after its settings, and HAProxy uses the last occurrence. Drop the
     # lines that would override an explicit setting.
-    keys = (*SETTINGS, "timeout_tunnel")  # a take-over carries that timeout as a line
-    given = {key.replace("_", "-") for key in keys if getattr(config, key) != defaults[key]}
-
-    def lines(carried: Iterable[str]) -> list[str]:
-        return [line for line in carried if given.isdisjoint(("-".join(line.split()[:2]), *line.split()[:1]))]
-
-    changes["global_lines"] = (*lines(carried.global_lines), *config.global_lines)
-    changes["defaults_lines"] = (*lines(carried.defaults_lines), *config.defaults_lines)
+    replaced = {start for key, start in _LINE_OF_SETTING.items() if config.is_set(key)}
+    global_lines = _without(carried.global_lines, replaced)
+    if any(line.startswith("log ") for line in global_lines):
+        changes["log"] = ""
+    changes["global_lines"] = (*global_lines, *config.global_lines)
+    changes["defaults_lines"] = (
+        *_without(carried.defaults_lines, replaced - {"log"}),
+        *config.defaults_lines,
+    )
     return msgspec.structs.replace(config, **changes)
+
+
+def _without(lines: Iterable[str], starts: Set[str]) -> list[str]:
+    """Return the `lines` whose first word and whose first two words are not in `starts`."""
+    return [line for line in lines if starts.isdisjoint((*line.split()[:1], " ".join(line.split()[:2])))]

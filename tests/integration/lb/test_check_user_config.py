@@ -79,7 +79,7 @@ def test_several_backends_without_a_tag_are_reported(
     assert code == 0
     at = lines.index("ok    backend api takes servers only from --service")
     told = " ".join(line.strip() for line in lines[at + 1 : at + 4])
-    assert "members with the tags role and port serve in nodes" in told
+    assert "start the agents of their hosts with --service" in told
     assert "--service api=PORT" in told
     (site.directory / "lb.toml").write_text('[lb]\nbackend_tag = "pool"\n')
     lines = check(

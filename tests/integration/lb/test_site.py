@@ -7,6 +7,7 @@ import ssl
 import threading
 import tomllib
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -18,10 +19,11 @@ import trio
 from gossip.errors import ConfigError
 from lb.certificates.acme import acme_thumbprint
 from lb.cli import run as gossip_lb
+from lb.haproxy.config.pages import MAX_PAGE_BYTES
 from tests.integration.lb.run_harness import Balanced, balancing, lb_config
 from tests.support.certificates import issue, write_like_certbot
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
-from tests.support.waiting import eventually_async
+from tests.support.waiting import accepts_connections, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -37,7 +39,9 @@ class Application(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         is_allowed = self.path != "/healthz" or self.headers["Host"] == SHOP
         body = json.dumps([" | ".join(self.headers.get_all(name, ())) for name in FORGED]).encode()
-        self.send_response(200 if is_allowed else 400)
+        is_insecure = self.path == "/secure" and self.headers["X-Forwarded-Proto"] != "https"
+        self.send_response(301 if is_insecure else 200 if is_allowed else 400)
+        self.send_header("X-Server", str(self.server.server_address[1]))
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -46,13 +50,21 @@ class Application(BaseHTTPRequestHandler):
         pass
 
 
-@pytest.fixture
-def application() -> Iterator[int]:
+@contextmanager
+def serving() -> Iterator[int]:
     with ThreadingHTTPServer((HOST, 0), Application) as server:
         server.handle_error = lambda *_: None  # HAProxy resets the connections of its health checks
         threading.Thread(target=server.serve_forever, args=(0.05,)).start()
-        yield server.server_address[1]
-        server.shutdown()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture
+def application() -> Iterator[int]:
+    with serving() as port:
+        yield port
 
 
 class Response(NamedTuple):
@@ -62,8 +74,9 @@ class Response(NamedTuple):
     certificate: bytes | None
 
 
-def _connect(port: int, host: str, source: str, protocol: str) -> socket.socket:
-    plain = socket.create_connection((HOST, port), 10, (source, 0))
+def _connect(port: int, host: str, source: str, protocol: str, preamble: bytes = b"") -> socket.socket:
+    plain = socket.create_connection(("::1" if source == "::1" else HOST, port), 10, (source, 0))
+    plain.sendall(preamble)
     if not protocol:
         return plain
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -72,10 +85,12 @@ def _connect(port: int, host: str, source: str, protocol: str) -> socket.socket:
     return context.wrap_socket(plain, server_hostname=host)
 
 
-async def get(port: int, host: str, path: str = "/", *, tls=False, source=CLIENT, headers=()) -> Response:
+async def get(
+    port: int, host: str, path: str = "/", *, tls=False, source=CLIENT, headers=(), preamble=b""
+) -> Response:
     def request() -> Response:
         connection = http.client.HTTPConnection(host)
-        with _connect(port, host, source, "http/1.1" if tls else "") as connection.sock:
+        with _connect(port, host, source, "http/1.1" if tls else "", preamble) as connection.sock:
             certificate = connection.sock.getpeercert(binary_form=True) if tls else None
             connection.request("GET", path, headers=dict(headers))
             with connection.getresponse() as response:
@@ -86,7 +101,10 @@ async def get(port: int, host: str, path: str = "/", *, tls=False, source=CLIENT
 
 async def until_status(status: int, *request, **options) -> None:
     async def has_status() -> bool:
-        return (await get(*request, **options)).status == status
+        try:
+            return (await get(*request, **options)).status == status
+        except ConnectionRefusedError:  # HAProxy has not started, or has not been reloaded yet
+            return False
 
     await eventually_async(has_status)
 
@@ -95,10 +113,12 @@ def settings(text: str) -> dict[str, object]:
     return tomllib.loads(text)["lb"]
 
 
-async def reload(scene: Balanced, text: str) -> None:
+async def reload(scene: Balanced, text: str) -> tuple[str, ...]:
+    """Apply the settings in `text`, and return the warnings."""
     fresh = lb_config(scene.site, **settings(text))
     prepared = await trio.to_thread.run_sync(scene.balancer.prepare_reload, fresh)
     await scene.balancer.reconfigure(fresh, prepared)
+    return prepared.source.warnings
 
 
 async def test_https_from_no_certificate_to_a_renewal(site: HAProxySite, application: int) -> None:
@@ -185,7 +205,7 @@ async def test_reload_adds_a_backend_and_https_without_a_failed_request(
 
         async def has_own_settings() -> bool:
             headers = (await get(port, "api.example", tls=True)).headers
-            return headers["X-Backend"] == "api" and headers.get("Set-Cookie", "").startswith("SRV=b;")
+            return headers["X-Backend"] == "api" and headers.get("Set-Cookie", "").startswith("SRV=")
 
         async def load() -> None:
             while True:
@@ -225,8 +245,8 @@ async def test_reload_during_a_take_over_keeps_the_old_file_until_there_is_a_ser
 async def test_check_tries_a_new_health_check_on_the_live_servers(
     site: HAProxySite, application: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def check(text: str) -> str:
-        (tmp_path / "lb.toml").write_text(f'[lb.backend.web]\nhealth_check = "/healthz"\n{text}')
+    async def check(text: str, path: str = "/healthz") -> str:
+        (tmp_path / "lb.toml").write_text(f'[lb.backend.web]\nhealth_check = "{path}"\n{text}')
         arguments = [
             *("check", "--lb-config", str(tmp_path / "lb.toml"), "--config-path", str(site.config)),
             *("--master-socket", str(site.sockets.master), "--admin-socket", str(site.sockets.admin)),
@@ -244,3 +264,151 @@ async def test_check_tries_a_new_health_check_on_the_live_servers(
         output = await check(f'health_check_host = "{SHOP}"\n{https}')
         assert "ok    backend web: 1 of 1 servers pass" in output
         assert "has no certificate yet" in output
+        assert "WARN  backend web: the health check 'GET /secure' (no Host header) gets only redirects" in (
+            await check("", "/secure")
+        )
+        assert "1 of 1 servers pass" in await check(https, "/secure")
+        assert "which gRPC servers fail" in await check('lines = ["default-server proto h2"]')
+
+
+async def test_a_new_route_does_not_change_a_working_health_check(
+    site: HAProxySite, application: int
+) -> None:
+    text = f'[lb]\nhealth_check = "/healthz"\n[lb.routes]\n"{SHOP}" = "shop"\n'
+    async with balancing(site, **settings(text)) as scene:
+        await scene.join_server("a", application)
+        await scene.runs("a")
+        routes = '[lb.routes]\n"admin.example.com" = "shop"\n"api.example.com" = "api"'
+        (warning,) = await reload(scene, text.replace("[lb.routes]", routes))
+        assert f"keeps 'Host: {SHOP}'" in warning
+        await until_status(200, site.port, "admin.example.com")
+        assert "Host admin.example.com" not in site.config.read_text()
+
+
+async def test_pages_are_served_as_written_and_outlive_their_files(
+    site: HAProxySite, application: int
+) -> None:
+    page, error_page = site.directory / "it's #1.html", site.directory / "503.json"
+    content = "<p style=\"width: 100%\">%[src] ${HOME} \\n 'é' # route:\n</p>\n".encode().ljust(
+        MAX_PAGE_BYTES, b" "
+    )
+    page.write_bytes(content)
+    error_page.write_text('{"error": "none"}')
+    text = f"""[lb]
+        error_page_503 = "{error_page}"
+        routes = {{ "{SHOP}" = "shop", "*.example.com" = "web" }}
+        backend.shop.maintenance_page = "{page}"
+    """
+    async with balancing(site, **settings(text)) as scene:
+        await scene.join("a", **{"svc.shop": str(application)})
+        await until_status(200, site.port, SHOP)
+        empty = await get(site.port, "www.example.com")
+        assert (empty.status, empty.body) == (503, error_page.read_bytes())
+        assert empty.headers.get_content_type() == "application/json"
+
+        in_maintenance = f"{text}backend.shop.maintenance = true\n"
+        await reload(scene, in_maintenance)
+        await until_status(503, site.port, SHOP)
+        assert (await get(site.port, SHOP)).body == content
+
+        page.write_bytes(content + b"!")
+        with pytest.raises(ConfigError, match=f"can serve at most {MAX_PAGE_BYTES}"):
+            await reload(scene, in_maintenance)
+        page.unlink()
+        (warning,) = await reload(
+            scene, f'{in_maintenance}backend.web.lines = ["http-request return status 204"]'
+        )
+        assert "the previous page is still served" in warning
+        await until_status(204, site.port, "www.example.com")
+        assert (await get(site.port, SHOP)).body == content
+
+        await reload(scene, text)
+        await until_status(200, site.port, SHOP)
+        with pytest.raises(ConfigError, match="cannot read maintenance_page"):
+            await reload(scene, in_maintenance)
+
+
+async def test_a_reload_adds_and_removes_a_tcp_service_and_the_proxy_protocol(
+    site: HAProxySite, application: int
+) -> None:
+    tcp, https, certificates = free_port(), free_port(), site.directory / "certificates"
+    certificates.mkdir()
+    (certificates / "shop.pem").write_bytes(issue(SHOP).combined)
+    text = f"""[lb]
+        health_check = "/"
+        health_check_interval = "1s"
+        proxy_protocol_from = ["{PROXY}"]
+        https = {{ certificates = "{certificates}", listen = ["{HOST}:{https}"], redirect = false }}
+    """
+    async with balancing(site) as scene:
+        await scene.join("a", **{"svc.web": str(application), "svc.db": str(application)})
+        await until_status(200, site.port, SHOP)
+        await reload(scene, f'{text}backend.db.tcp_listen = ["{HOST}:{tcp}"]')
+        await until_status(200, tcp, SHOP)
+        assert json.loads((await get(tcp, SHOP)).body) == ["", ""]  # HAProxy has not touched the bytes
+
+        header = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 443\r\n"
+        for port, scheme in ((site.port, "http"), (https, "https")):
+            proxied = await get(port, SHOP, tls=port == https, source=PROXY, preamble=header)
+            assert json.loads(proxied.body) == ["192.0.2.1", scheme]
+            assert json.loads((await get(port, SHOP, tls=port == https)).body) == [CLIENT, scheme]
+        assert (await get(site.port, SHOP, preamble=header)).status == 400
+
+        await reload(scene, text)
+        await eventually_async(lambda: not accepts_connections(HOST, tcp))
+        assert site.config.read_text().count("option httpchk") == 1
+
+
+async def test_sticky_sessions_need_no_reload_and_keep_earlier_cookies(
+    site: HAProxySite, application: int
+) -> None:
+    text = '[lb]\nroutes = { "*" = "web", "/api" = "api" }\nhaproxy.sticky_cookie = "SRV"'
+
+    async def servers_for(cookies: str, path: str = "/") -> set[str]:
+        responses = [await get(site.port, SHOP, path, headers={"Cookie": cookies}) for _ in range(4)]
+        return {response.headers["X-Server"] for response in responses}
+
+    async def cookie_of(port: int, path: str) -> str:
+        responses = []
+
+        async def reaches_server() -> bool:
+            responses.append(await get(site.port, SHOP, path))
+            return responses[-1].headers["X-Server"] == str(port)
+
+        await eventually_async(reaches_server)
+        return responses[-1].headers["Set-Cookie"].partition(";")[0]
+
+    async with balancing(site, **settings(text)) as scene:
+        await scene.join("a", **dict.fromkeys(("svc.web", "svc.api"), str(application)))
+        await scene.runs("a", "a")
+        worker = (await scene.haproxy.processes()).worker
+        with serving() as second:
+            await scene.join("b", **dict.fromkeys(("svc.web", "svc.api"), str(second)))
+            web = await cookie_of(second, "/")
+            api = await cookie_of(application, "/api")
+            await cookie_of(second, "/api")
+            assert await servers_for(f"{web}; {api}") == {str(second)}
+            assert await servers_for(f"{web}; {api}", "/api") == {str(application)}
+            assert await servers_for("SRV=b") == {str(second)}  # as set by earlier releases
+            assert await servers_for(web.replace("SRV_web", "SRV")) == {str(second)}  # by a single backend
+            assert await servers_for(f"SRV=a; {web}") == {str(second)}
+            assert (await scene.haproxy.processes()).worker == worker
+
+
+@pytest.mark.needs("ipv6")
+async def test_a_port_includes_ipv6_unless_another_program_has_it(
+    site: HAProxySite, application: int
+) -> None:
+    taken = free_port("0.0.0.0")
+    listen = (f":{site.port}", f":{taken}")
+    with socket.create_server(("::1", taken), family=socket.AF_INET6):
+        async with balancing(site, listen=listen) as scene:
+            await scene.join_server("a", application)
+            await until_status(200, taken, SHOP)
+            assert json.loads((await get(site.port, SHOP, source="::1")).body) == ["::1", "http"]
+            (warning,) = await reload(scene, f"[lb]\nlisten = {list(listen)}")
+            assert warning.startswith(f"port {taken} serves only IPv4, because another program listens")
+    # The existing haproxy.cfg now has an address that HAProxy cannot bind.
+    with socket.create_server(("::1", site.port), family=socket.AF_INET6):
+        async with balancing(site, listen=listen):
+            await eventually_async(lambda: accepts_connections(HOST, site.port))

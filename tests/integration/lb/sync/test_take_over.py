@@ -16,13 +16,13 @@ from lb.haproxy.sync.worker_record import RECORD_NAME, WorkerRecord, read_record
 from lb.haproxy.takeover.import_settings import Carried, ImportResult
 from lb.haproxy.takeover.take_over import (
     CARRIED_NAME,
-    MAX_CARRIED_BYTES,
     keep_accepted,
     read_carried,
     take_over,
 )
 from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
 from lb.state_files.directory import SwapError
+from lb.state_files.state_file import MAX_STATE_BYTES
 
 SOCKET = "/run/haproxy/admin.sock"
 FOREIGN = b"# hand-written by ops\nglobal\n    user www\n    daemon\nfrontend f\n    bind :80\n\xff\n"
@@ -142,7 +142,7 @@ ODD = [
         "",
         '{"global_lines": ["frontend f"]}',
         '{"defaults_lines": [" "]}',
-        " " * MAX_CARRIED_BYTES + "{}",
+        " " * MAX_STATE_BYTES + "{}",
     ],
 )
 def test_damaged_carried_lines_are_imported_again_from_the_backup(

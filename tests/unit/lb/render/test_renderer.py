@@ -1,4 +1,3 @@
-import re
 import subprocess
 
 import pytest
@@ -125,10 +124,7 @@ def test_http_health_check_can_be_configured():
 
 def test_sticky_cookie_can_be_configured():
     text = render(sticky_cookie="SRV").content.decode()
-    assert "    cookie SRV insert indirect nocache httponly\n" in text
-    found = re.findall(r"server (\S+) .* check cookie (\S+)\n", text)
-    assert found
-    assert all(name == cookie for name, cookie in found)
+    assert "    cookie SRV insert indirect nocache httponly dynamic\n" in text
 
 
 def test_stats_password_is_written_literally():

@@ -3,13 +3,15 @@
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
 from lb.config import LbConfig
 from lb.config_loader import conflict_warnings, load_lb_config
 from lb.daemon.base_config import find_base_config
+from lb.haproxy.config.pages import page_arguments
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
@@ -21,13 +23,15 @@ from lb.haproxy.render.https import (
     forwarding_rules,
     is_https_line,
 )
-from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer, default_template
 from lb.haproxy.render.template_check import sample
+from lb.haproxy.takeover.import_settings import import_settings
 
 USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"
 VALID = {
     "health_check": "GET /up",
     "health_check_host": "shop.example",
+    "health_check_interval": "2s",
     "balance": "first",
     "sticky_cookie": "SRV",
     **dict.fromkeys(("timeout_connect", "timeout_server", "timeout_tunnel", "timeout_check"), "7s"),
@@ -67,6 +71,7 @@ def overrides(values: dict[str, str]) -> dict[str, object]:
             "acme_thumbprint": values["thumbprint"],
         },
         "trusted_proxies": [values["proxy"]],
+        "proxy_protocol_from": [values["proxy"]],
     }
 
 
@@ -111,12 +116,12 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
         timeout_tunnel = "1d"
     """
     content = render(load(tmp_path, text))
-    assert lines_of(content, "a")[:4] == [
+    assert lines_of(content, "a")[:3] == [
         "balance random",
         "option httpchk GET /up",
         "http-check send ver HTTP/1.1 hdr Host a.example",
-        "cookie ALL insert indirect nocache httponly",
     ]
+    assert "cookie ALL_a insert indirect nocache httponly dynamic" in lines_of(content, "a")
     assert not any(line.startswith("http-check") for line in lines_of(content, "b"))
     assert lines_of(content, "mode")[:2] == ["balance random", "timeout tunnel 1d"]
     assert not any("cookie" in line or "httpchk" in line for line in lines_of(content, "mode"))
@@ -133,6 +138,18 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
         ("[lb.backend.web]\nmax_unavailable = 0", "max_unavailable: '0' is not a number of deploys"),
         ("[lb]\nmax_unavailable = true", "write 2 or 25%"),
         ('[lb]\ntrusted_proxies = ["cdn.example"]', "is not an address or a network"),
+        ('[lb]\nhealth_check_interval = "1ms"', "use from 100ms to 1m"),
+        ('[lb]\nerror_page_503 = "503.html"', "use the absolute path"),
+        ('[lb]\nproxy_protocol_from = ["all"]', "proxy_protocol_from: 'all' is not an address"),
+        ("[lb.haproxy]\nwritten_keys = []", "unknown key"),
+        ("[lb.backend.db]\ntcp_listen = []", "tcp_listen is empty"),
+        ('[lb.backend.db]\ntcp_listen = ["5432"]', "tcp_listen '5432': write it like"),
+        ('[lb.backend.db]\ntcp_listen = ["10.0.0.1:80"]', "both use port 80"),
+        ('[lb.backend.db]\ntcp_listen = [":8404"]', "both use port 8404"),
+        ('[lb.backend.db]\ntcp_listen = [":1"]\nmaintenance = true', "maintenance needs HTTP"),
+        ('[lb.backend.db]\ntcp_listen = [":1"]\ntimeout_server = "1s"', "set timeout_tunnel"),
+        ('[lb]\nroutes = { "*" = "db" }\nbackend.db.tcp_listen = [":1"]', "use two backends"),
+        ('[lb]\nlisten = [":80"]\nbackend.web.tcp_listen = [":1"]', "listen needs an HTTP backend"),
         ("[lb.https]", "certificates is missing"),
         ('[lb.https]\ncertificates = "live"', "use an absolute path"),
         ('[https]\ncertificates = "/c"', "write [lb.https]"),
@@ -227,3 +244,111 @@ def test_a_template_that_would_ignore_the_tunnel_timeout_is_rejected(tmp_path):
 def test_a_health_check_host_with_a_space_is_rejected():
     with pytest.raises(ConfigError, match="health_check_host"):
         BackendSettings(health_check_host="shop example")
+
+
+def test_an_invalid_network_for_the_proxy_protocol_names_its_setting():
+    with pytest.raises(ConfigError, match=r"^proxy_protocol_from: "):
+        RenderConfig(proxy_protocol_from=("all",))
+
+
+@settings(max_examples=15)
+@given(st.text(SPECIAL + "a%é", min_size=1), st.text(SPECIAL + "a"))
+def test_a_page_stays_one_word_of_one_line(text: str, path: str) -> None:
+    config = LbConfig(error_page_503="/p", backend={"web": BackendSettings(maintenance=True)})
+    pages = [{"/p": page_arguments(*page)} for page in ((text, path), ("a", "b"))]
+    files = [
+        Renderer(config.render, None, HostFacts(pages=each)).render(sample(config.plan())) for each in pages
+    ]
+    given_page, plain = (parse_config(file.content) for file in files)
+    assert list(map(len, given_page.other_lines)) == list(map(len, plain.other_lines))
+    assert given_page.proxies["web"].is_in_maintenance
+    assert b"$" not in given_page.content
+
+
+def test_only_addresses_without_a_host_include_ipv6(tmp_path: Path) -> None:
+    text = '[lb]\n[[lb.haproxy.frontends]]\nbinds = [":80", "0.0.0.0:81", "*:82 accept-proxy", ":83 id 1", ":84"]\n'
+    config = load(tmp_path, text + '[lb.backend.db]\ntcp_listen = [":85"]')
+    renderer = Renderer(config.render, None, HostFacts(frozenset((80, 81, 82, 83, 85))))
+    lines = parse_config(renderer.render(sample(config.plan())).content).other_lines
+    assert [" ".join(words) for words in lines if "v6only" in words] == [
+        "bind [::]:85 v6only",
+        "bind [::]:80 v6only",
+        "bind [::]:82 v6only accept-proxy",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "headers"),
+    [
+        ('https.certificates = "/c"', (("X-Forwarded-Proto", "https"),)),
+        (
+            'listen = [":443 ssl crt /c"]\nroutes."a.example" = "web"',
+            (("Host", "a.example"), ("X-Forwarded-Proto", "https")),
+        ),
+        ("backend.web.health_check_https = true", (("X-Forwarded-Proto", "https"),)),
+        ('https.certificates = "/c"\nbackend.web.health_check_https = false', ()),
+        ('https.certificates = "/c"\nbackend.web.lines = ["http-check send hdr A b"]', (("A", "b"),)),
+        ("", ()),
+    ],
+)
+def test_the_health_check_says_https_on_an_https_site(tmp_path: Path, text: str, headers: tuple) -> None:
+    content = render(load(tmp_path, f'[lb]\nhealth_check = "/up"\n{text}'))
+    request = parse_config(content).proxies["web"].check_request
+    assert (request.method, request.path, request.headers) == ("GET", "/up", headers)
+
+
+def test_a_setting_with_its_default_value_is_not_unset(tmp_path: Path) -> None:
+    old = b"global\n log /dev/log local0\n zero-warning\ndefaults\n timeout connect 5s\n timeout tunnel 9s\n"
+    carried = import_settings(old + b" timeout server 50s\n", "/admin").carried
+    text = """[lb.haproxy]
+        health_check = "/up"
+        timeout_check = "300ms"
+        timeout_connect = "500ms"
+        timeout_tunnel = "1h"
+        close_spread_time = "30s"
+        log = "stdout format raw local0 notice"
+    """
+    config = load(tmp_path, text)
+    parsed = parse_config(Renderer(config.render_for_host(carried)).render(sample(config.plan())).content)
+    timeouts = [
+        parsed.proxies["web"].find("timeout", name) for name in ("check", "connect", "tunnel", "server")
+    ]
+    assert [line.words[2] for line in timeouts] == ["300ms", "500ms", "1h", "50s"]
+    assert ("close-spread-time", "30s") in parsed.other_lines
+    assert [words[1] for words in parsed.other_lines if words[0] == "log"] == ["stdout", "global"]
+    assert ("zero-warning",) not in parsed.other_lines
+
+
+def test_the_descriptor_limit_gives_way_to_the_operators_maxconn(tmp_path: Path) -> None:
+    assert b"fd-hard-limit" in render(LbConfig())
+    assert b"fd-hard-limit" not in render(load(tmp_path, 'lb.haproxy.global_lines = ["maxconn 900000"]'))
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("stop_haproxy_on_exit = true", "stop_haproxy_on_exit has no effect without start_haproxy"),
+        ('join_wait = "1s"', "join_wait has no effect"),
+        ("min_backends = 2\nmin_servers = 3", "min_backends has no effect"),
+        ('health_check = "/a"\nhaproxy.health_check = "/b"', "health_check in [lb.haproxy] has no effect"),
+        ('stats_bind = ""\nstats_auth = "a:b"', "stats_auth has no effect"),
+        ('haproxy.global_lines = ["zero-warning"]', "zero-warning in global_lines has no effect"),
+        ('backend.web.health_check_host = "a"', "health_check_host in [lb.backend.web] has no effect"),
+    ],
+)
+def test_an_unused_setting_is_named(tmp_path: Path, text: str, warning: str) -> None:
+    (tmp_path / "lb.toml").write_text(f"[lb]\n{text}")
+    (found,) = conflict_warnings({}, tmp_path / "lb.toml", {})
+    assert found.startswith(warning)
+
+
+@pytest.mark.parametrize(
+    "template", [USER_CONFIG.decode(), default_template().replace("config.timeout_client", "1")]
+)
+def test_a_value_that_the_file_does_not_use_is_named(tmp_path: Path, template: str) -> None:
+    (tmp_path / "own").write_text(template)
+    text = (
+        f'[lb]\ntemplate = "{tmp_path}/own"\nmaster_socket = "{tmp_path}/m"\nhaproxy.timeout_client = "30s"'
+    )
+    warnings = find_base_config(load(tmp_path, text), FileOnDisk(None, None)).warnings
+    assert [each.split()[0] for each in warnings if "has no effect" in each] == ["timeout_client"]

@@ -26,7 +26,7 @@ def test_each_backend_gets_servers() -> None:
     [
         ("server.address", "server.adress", "has no attribute 'adress'"),
         ("    balance {{", "{% if backend.servers %}{{ 1 }}{% endif %}    balance {{", "depends on members"),
-        (" check{%", " check ssl{%", "put it into default-server"),
+        ("}} check\n", "}} check ssl\n", "put it into default-server"),
         (
             "stats socket",
             "# stats socket",
@@ -47,7 +47,7 @@ def test_broken_template_is_rejected(old: str, new: str, words: str) -> None:
     ["cookie {{ server.name }}", "port 81", "track web/x", "backup # the owner's comment"],
 )
 def test_server_line_may_contain_per_server_values(words: str) -> None:
-    template = default_template().replace(" check{%", f" check {words}{{%")
+    template = default_template().replace("}} check\n", f"}}}} check {words}\n")
     assert words.partition(" ")[0].encode() in tried(template)
 
 

@@ -1,0 +1,80 @@
+"""The part of ``gossip-lb check`` that tries the configured health checks on the running servers."""
+
+from collections.abc import Iterator, Sequence
+
+from lb.cli.check_result import CheckResult
+from lb.haproxy.config.check_trial import has_plain_check, passes, try_check
+from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.proxy import CheckRequest, Proxy
+from lb.policy.view import Servers
+
+_REDIRECTS = range(300, 400)
+
+
+def check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[CheckResult]:
+    """Warn about each backend that has an HTTP health check although it may be a gRPC service."""
+    for name in backends:
+        proxy = rendered.proxies.get(name)
+        if proxy is not None and proxy.check_request is not None and _may_be_grpc(proxy):
+            advice = f'for gRPC, set health_check = "" in [lb.backend.{name}], or remove "option httpchk"'
+            what = f"backend {name} speaks only HTTP/2 and has an HTTP health check, which gRPC servers fail"
+            yield CheckResult(what, notes=(advice,), is_warning=True)
+
+
+def try_health_checks(
+    rendered: ParsedConfig, backends: Sequence[str], servers: Servers, *, is_generated: bool
+) -> Iterator[CheckResult]:
+    """Send each backend's HTTP health check to its `servers`. Warn if all fail it, or only redirect it."""
+    for backend in backends:
+        proxy = rendered.proxies.get(backend)
+        request = None if proxy is None or not has_plain_check(proxy) else proxy.check_request
+        own = [server for name, server in servers.items() if name.backend == backend and server.address]
+        addresses = [server.address for server in sorted(own, key=lambda server: not server.is_usable)]
+        if request is not None and addresses:
+            yield _summarize(backend, request, try_check(request, addresses), is_generated=is_generated)
+
+
+def _may_be_grpc(proxy: Proxy) -> bool:
+    options = proxy.default_options
+    has_own_check = proxy.find("http-check", "expect") is not None or "port" in options
+    return "h2" in options and not has_own_check
+
+
+def _summarize(
+    backend: str, request: CheckRequest, statuses: Sequence[int | None], *, is_generated: bool
+) -> CheckResult:
+    host = "no Host header" if request.host is None else f"Host: {request.host}"
+    check = f"the health check '{request.method} {request.path}' ({host})"
+    where = f"[lb.backend.{backend}]"
+    passed = [status for status in statuses if passes(status)]
+    failed = (status for status in statuses if not passes(status))
+    reasons = ", ".join(
+        dict.fromkeys(f"status {status}" if status else "no HTTP response" for status in failed)
+    )
+    if not passed:
+        advice = [
+            f"with this check, every request gets status 503: correct health_check in {where}",
+            "if the application accepts only its own host names, as Django does, set health_check_host there",
+        ]
+        if None in statuses:
+            advice.append(
+                'if the application does not speak HTTP/1, as with gRPC, set health_check = "" there'
+            )
+        what = f"backend {backend}: all servers fail {check} with {reasons}"
+        return CheckResult(what, notes=tuple(advice) if is_generated else (), is_warning=True)
+    if all(status in _REDIRECTS for status in passed):
+        remedy = (
+            f"set health_check_https = true in {where}"
+            if is_generated
+            else "add 'hdr X-Forwarded-Proto https' to 'http-check send'"
+        )
+        advice = [
+            "a redirect passes even if the application is broken: check a path that answers with 200",
+            f"if the application redirects to HTTPS, as Django's SECURE_SSL_REDIRECT does, {remedy}",
+        ]
+        what = f"backend {backend}: {check} gets only redirects (status {passed[0]})"
+        return CheckResult(what, notes=tuple(advice), is_warning=True)
+    notes = (f"the other servers fail with {reasons}",) if reasons else ()
+    return CheckResult(
+        f"backend {backend}: {len(passed)} of {len(statuses)} servers pass {check}", notes=notes
+    )

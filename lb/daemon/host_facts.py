@@ -1,0 +1,151 @@
+"""Completes the settings for a generated haproxy.cfg with what this host allows. All functions block.
+
+Three things depend on the host: the ports that can serve IPv6, the text of the pages, and the headers that
+the servers accept in a health check. None of them may stop a site that works. Where a setting cannot be
+applied as written, the site keeps what it has, and the operator gets a warning.
+"""
+
+import os
+import re
+from collections.abc import Sequence
+from functools import cache, partial
+
+import msgspec
+
+from gossip.errors import ConfigError
+from gossip.host_port import host_port
+from lb.config import LbConfig
+from lb.haproxy.config.bind import listeners
+from lb.haproxy.config.check_trial import has_plain_check, passes, try_check
+from lb.haproxy.config.includes import FileSet
+from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
+from lb.haproxy.config.pages import find_page, read_page
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.proxy import CheckRequest
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.backend_rules import check_request
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.binds import listener_of, wildcard_port
+from lb.haproxy.render.check_headers import keep_working_headers
+from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer
+from lb.haproxy.render.routes import routed_hosts
+from lb.haproxy.takeover.import_settings import Carried
+
+_UNQUOTED_BIND = re.compile(r"\{\{\s*bind\s*\}\}")
+"""Matches how the first release's template printed an address, which allowed no options."""
+
+
+def make_renderer(
+    config: LbConfig, found: FileOnDisk, files: FileSet, carried: Carried | None
+) -> tuple[Renderer, tuple[str, ...]]:
+    """Return the renderer for `config`, and a warning for each setting that it does not apply as written.
+
+    `found` is the existing haproxy.cfg, and `files` are HAProxy's other files.
+
+    Raises:
+        ConfigError: the template or a page cannot be used.
+    """
+    render, template = config.render_for_host(carried), config.read_template()
+    previous = parse_config(found.content or b"")
+    warnings: list[str] = []
+    if not found.is_user_managed:
+        render = _keep_working_checks(config, render, previous, warnings)
+    host = HostFacts(
+        _find_ipv6_ports(config, template, previous, files, warnings),
+        _read_pages(render, previous, warnings),
+    )
+    renderer = Renderer(render, template, host)
+    warnings += (
+        f"{key} has no effect: {config.template} does not print it" for key in renderer.unused_keys()
+    )
+    return renderer, tuple(warnings)
+
+
+def _keep_working_checks(
+    config: LbConfig, render: RenderConfig, previous: ParsedConfig, warnings: list[str]
+) -> RenderConfig:
+    """Return `render` with those headers of the `previous` health checks that the servers still need."""
+    addresses: dict[str, list[str]] = {}
+    for name, server in previous.addresses.items():
+        if server.host is not None:
+            addresses.setdefault(name.backend, []).append(host_port(server.host, server.port))
+    tables = dict(render.backend)
+    for backend in config.backends:
+        wanted = render.settings_of(backend)
+        proxy = previous.proxies[backend] if backend in addresses else None
+        request = None if proxy is None else proxy.check_request
+        if proxy is None or request is None or not wanted.health_check or wanted.has_own_check_request:
+            continue
+        reachable = addresses[backend] if has_plain_check(proxy) else []
+        written = config.backend.get(backend, BackendSettings())
+        hosts = routed_hosts(config.routes, backend)
+        kept = keep_working_headers(
+            written, wanted, request, hosts, cache(partial(_count_passing, reachable))
+        )
+        if kept != wanted:
+            tables[backend] = msgspec.structs.replace(
+                tables.get(backend, written),
+                health_check_host=kept.health_check_host or "",
+                health_check_https=kept.health_check_https,
+            )
+            warnings.append(
+                f"backend {backend}: the health check keeps {_headers(kept)}, because its servers do not "
+                f"pass it with {_headers(wanted)}: to choose, set health_check_host and health_check_https "
+                f"in [lb.backend.{backend}]"
+            )
+    return msgspec.structs.replace(render, backend=tables)
+
+
+def _count_passing(addresses: Sequence[str], request: CheckRequest) -> int:
+    return sum(map(passes, try_check(request, addresses)))
+
+
+def _headers(settings: BackendSettings) -> str:
+    return (
+        " and ".join(f"'{name}: {value}'" for name, value in check_request(settings).headers) or "no headers"
+    )
+
+
+def _find_ipv6_ports(
+    config: LbConfig, template: str | None, previous: ParsedConfig, files: FileSet, warnings: list[str]
+) -> frozenset[int]:
+    """Return the ports on which ``:PORT`` can include IPv6, and has no IPv6 listener of the operator."""
+    binds = [bind for _, bind in config.render.binds(config.https_listen)]
+    texts = ((template or "").encode(), *(file.content for file in files.others))
+    own = [*map(listener_of, binds), *(each for text in texts for each in listeners(text, files.variables))]
+    ports = {port for port in map(wildcard_port, binds) if port is not None} - ipv6_ports(own)
+    if template is not None and _UNQUOTED_BIND.search(template):
+        reasons = dict.fromkeys(ports, "the template cannot print bind options; write {{ bind|safe }}")
+    else:
+        reasons = why_no_ipv6(ports, listeners(previous.content, files.variables))
+    warnings += (
+        f"port {port} serves only IPv4, because {reason}: to silence this, listen on 0.0.0.0:{port}"
+        for port, reason in sorted(reasons.items())
+    )
+    return frozenset(ports - reasons.keys())
+
+
+def _read_pages(render: RenderConfig, previous: ParsedConfig, warnings: list[str]) -> dict[str, str]:
+    """Return the pages by path. A page whose file has been deleted is kept as haproxy.cfg has it.
+
+    Raises:
+        ConfigError: a page cannot be used.
+    """
+    wanted = [("error_page_503", render.error_page_503, True)]
+    wanted += [("maintenance_page", t.maintenance_page or "", t.maintenance) for t in render.backend.values()]
+    pages = {}
+    for setting, path, is_served in wanted:
+        if not path:
+            continue
+        try:
+            pages[path] = read_page(path, setting)
+        except ConfigError as error:
+            kept = None if os.access(path, os.R_OK) else find_page(previous.sections, path)
+            if kept is not None:
+                pages[path] = kept
+                warnings.append(f"{error}; the previous page is still served")
+            elif is_served:
+                raise
+            else:
+                warnings.append(f"{error}; correct this before you set maintenance = true")
+    return pages

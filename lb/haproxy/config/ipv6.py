@@ -1,0 +1,45 @@
+"""Finds out on which ports HAProxy could also listen for IPv6 clients.
+
+The kernel's list of listening sockets is read instead of binding a port. gossip-lb may lack the right to bind
+port 80, and could not tell HAProxy's own listener from that of another program.
+"""
+
+import socket
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from itertools import islice, takewhile
+from pathlib import Path
+
+from gossip.errors import os_reason
+from lb.haproxy.config.bind import Listener
+
+_LISTEN = "0A"
+"""The state of a listening socket in ``/proc/net/tcp``. The kernel lists these sockets first."""
+
+
+def why_no_ipv6(ports: Iterable[int], configured: Collection[Listener]) -> dict[int, str]:
+    """Return the `ports` on which HAProxy cannot listen for IPv6, each with the reason.
+
+    `configured` are the listeners of the existing haproxy.cfg.
+    """
+    try:
+        socket.socket(socket.AF_INET6).close()
+    except OSError as error:
+        return dict.fromkeys(ports, f"this host has no IPv6 ({os_reason(error)})")
+    taken = _listening_ports("tcp6")
+    # HAProxy runs only if it has bound all its addresses. If the IPv4 port is in use, the IPv6 port of the
+    # same configuration is therefore HAProxy's own.
+    own = ipv6_ports(configured) & _listening_ports("tcp")
+    return {port: "another program listens there" for port in ports if port in taken - own}
+
+
+def ipv6_ports(listeners: Iterable[Listener]) -> set[int]:
+    """Return the ports of those `listeners` that have an IPv6 address."""
+    return {listener.port for listener in listeners if ":" in listener.host}
+
+
+def _listening_ports(table: str) -> set[int]:
+    with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as lines:
+        rows = takewhile(lambda row: row[3] == _LISTEN, map(str.split, islice(lines, 1, None)))
+        return {int(row[1].rpartition(":")[2], 16) for row in rows}
+    return set()

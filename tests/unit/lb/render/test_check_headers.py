@@ -1,0 +1,50 @@
+"""A change of the derived headers never makes working servers fail their health check."""
+
+import pytest
+
+from lb.haproxy.config.proxy import CheckRequest
+from lb.haproxy.render.backend_rules import HTTPS_HEADER
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.check_headers import keep_working_headers
+from lb.haproxy.render.routes import routed_hosts
+
+OLD, NEW = "shop.example", "admin.example"
+WANTED = BackendSettings(health_check="GET /up", health_check_host=NEW, health_check_https=True)
+PREVIOUS = CheckRequest("GET", "/up", (("Host", OLD), HTTPS_HEADER))
+
+
+@pytest.mark.parametrize(
+    ("passing", "routes", "host"),
+    [
+        ({OLD: 2, NEW: 0}, (NEW,), OLD),
+        ({OLD: 2, NEW: 1}, (OLD, NEW), OLD),
+        ({OLD: 2, NEW: 2}, (OLD, NEW), NEW),
+        ({OLD: 0, NEW: 1}, (OLD, NEW), NEW),
+        ({}, (OLD, NEW), OLD),
+        ({}, ("*.example", NEW), OLD),
+        ({}, (), OLD),
+        ({}, (NEW,), NEW),
+    ],
+)
+def test_the_host_changes_only_if_no_server_is_lost(passing: dict, routes: tuple, host: str) -> None:
+    hosts = routed_hosts(dict.fromkeys(routes, "web"), "web")
+    kept = keep_working_headers(BackendSettings(), WANTED, PREVIOUS, hosts, lambda r: passing.get(r.host, 0))
+    assert kept.health_check_host == host
+
+
+@pytest.mark.parametrize(("with_https", "without", "is_sent"), [(0, 2, False), (1, 2, True), (0, 0, True)])
+def test_https_is_announced_unless_every_server_would_fail(
+    with_https: int, without: int, is_sent: bool
+) -> None:
+    def count(request: CheckRequest) -> int:
+        return with_https if HTTPS_HEADER in request.headers else without
+
+    previous = CheckRequest("GET", "/up", (("Host", NEW),))
+    assert (
+        keep_working_headers(BackendSettings(), WANTED, previous, {NEW}, count).health_check_https is is_sent
+    )
+
+
+def test_headers_that_the_operator_set_are_used_as_written() -> None:
+    previous = CheckRequest("GET", "/up")
+    assert keep_working_headers(WANTED, WANTED, previous, {"*"}, lambda r: int(r == previous)) == WANTED
