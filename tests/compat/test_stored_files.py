@@ -20,7 +20,7 @@ from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.sim.scenario import read_scenario
 from gossip.wire.address import Address
 from lb.daemon.fast_start import START_NAME, read_start
-from lb.haproxy.api.servers_state import AdminState, parse_servers
+from lb.haproxy.api.servers_state import AdminState, parse_table
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
@@ -151,7 +151,7 @@ def test_managed_block_is_recognized_and_its_servers_are_restored(site):
 )
 def test_server_state_file_lists_every_server(site):
     table = (site.directory / ".lb.state").read_text()
-    found = {row.address.name.server: row.address.host for row in parse_servers(table)}
+    found = {address.name.server: address.host for address in parse_table(table)}
     assert len(found) == len(table.splitlines()) - 2  # the format version and the column names
     assert found == {name: f"10.0.0.{name[-1]}" for name in found}
 

@@ -24,8 +24,8 @@ from lb.haproxy.files.config_file import content_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.support.forked import Forked
-from tests.support.lb_cluster import BALANCER
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, web_servers
+from tests.support.site import BALANCER
 from tests.support.waiting import eventually_async
 
 EAGER = {

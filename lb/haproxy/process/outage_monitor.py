@@ -14,7 +14,6 @@ import errno
 import logging
 import math
 from collections.abc import Callable
-from contextlib import suppress
 
 import trio
 
@@ -73,9 +72,7 @@ class OutageMonitor:
         """Wait until the connection to the master ends or cannot be made, or until a poll fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._cancel_after_failed_poll, nursery.cancel_scope)
-            with suppress(OSError, trio.BrokenResourceError):
-                async with await trio.open_unix_socket(str(self._haproxy.master.path)) as connection:
-                    await connection.receive_some()  # the master sends nothing without a command
+            await self._haproxy.master.wait_for_disconnect()
             nursery.cancel_scope.cancel()
 
     async def _cancel_after_failed_poll(self, scope: trio.CancelScope) -> None:

@@ -10,8 +10,8 @@ import trio
 from lb.cli import run
 from lb.daemon.fast_start import START_NAME, start_early
 from tests.support.forked import Forked
-from tests.support.lb_cluster import BALANCER
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port
+from tests.support.site import BALANCER
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy

@@ -29,8 +29,8 @@ from lb.policy.plan import PlanConfig
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import agent_config, balancing, lb_config
 from tests.support.forked import Forked
-from tests.support.lb_cluster import BALANCER
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, is_alive, web_servers
+from tests.support.site import BALANCER
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from lb.haproxy.api.client import HAProxy, Sockets
-from lb.haproxy.api.poller import IDLE_INTERVAL
+from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.process.outage_monitor import CHECK_INTERVAL, CONFIRM_DELAY, START_GRACE, OutageMonitor
 from tests.support.real_haproxy import HAProxySite, is_alive
 from tests.support.waiting import eventually_async
