@@ -6,14 +6,13 @@ answer members that wait for a drain. `lb.haproxy.balancer` implements `Draining
 """
 
 from collections.abc import Collection, Mapping
-from typing import Any, Protocol
+from typing import Protocol
 
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
-from lb.policy.usage import Usage
-from lb.policy.view import WorkerView
+from lb.policy.view import ServerName, WorkerView
 
 
 class Balancer(Protocol):
@@ -52,7 +51,7 @@ class DrainingBalancer(Balancer, Protocol):
         """
         ...
 
-    async def mark_down(self, servers: Collection[Any]) -> None:
+    async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Treat these drained servers as DOWN until their next health checks pass."""
         ...
 
@@ -69,8 +68,4 @@ class DrainingBalancer(Balancer, Protocol):
         The view is read after `newer_than` on Trio's clock, by default after this call. With `backends`, the
         servers of other backends may be older.
         """
-        ...
-
-    async def usage(self) -> Usage | None:
-        """Return what the load balancer is doing with each server, or None if it does not respond."""
         ...

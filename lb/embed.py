@@ -28,7 +28,6 @@ from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
-from lb.policy.usage import Usage, as_usage
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
 from lb.probes import find_refusing
 
@@ -109,10 +108,6 @@ class BalancerAdapter:
             check = Check(CheckState.FAILED, health.value)
         is_finishing = drained_at is not None and trio.current_time() < drained_at + DRAIN_TIME
         return ServerView(traffic, health, check, weight=server.weight, requests=int(is_finishing))
-
-    async def usage(self) -> Usage | None:
-        """TRANSITION."""
-        return as_usage(await self.view())
 
 
 async def run_balancer(

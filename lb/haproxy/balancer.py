@@ -23,7 +23,6 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
-from lb.policy.usage import Usage, as_usage
 from lb.policy.view import ServerName, Servers, ServerView, Traffic, WorkerView
 
 log = logging.getLogger("lb")
@@ -92,7 +91,6 @@ class HAProxyBalancer:
 
     async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Mark the servers DOWN, so that HAProxy ignores their cookies until their next checks pass."""
-        servers = [n if isinstance(n, ServerName) else ServerName(*n) for n in servers]  # TRANSITION
         haproxy = self._target.haproxy
         with suppress(HAProxyError):
             found = (await haproxy.observer.view(backends={name.backend for name in servers})).servers
@@ -155,10 +153,6 @@ class HAProxyBalancer:
                 **settings.get(name.backend, {}),
             )
         return servers
-
-    async def usage(self) -> Usage | None:
-        """TRANSITION."""
-        return as_usage(await self.view())
 
     async def healths(self) -> Mapping[Server, Health]:
         """Return the results of HAProxy's health checks, or the last ones while HAProxy does not respond."""

@@ -44,7 +44,6 @@ from lb.policy.plan import (
 )
 from lb.policy.rules import DrainReason
 from lb.policy.server_set import ServerSet
-from lb.policy.usage import Usage
 from lb.policy.view import Servers
 
 RESYNC_INTERVAL = 30.0
@@ -199,14 +198,8 @@ class Reconciler:
 
     @property
     def has_holds(self) -> bool:
-        """Whether a hold covers any server. The next `handle_timeout` then depends on `note_usage`."""
+        """Whether a hold covers any server. The next `handle_timeout` then depends on `note_servers`."""
         return bool(self._servers.holds)
-
-    def note_usage(self, usage: Usage) -> None:
-        """Count the operator's own servers that could take the requests of a held server."""
-        planned = {(server.backend, server.name) for server in self.plan.servers}
-        usable = (name for name, each in usage.items() if each.traffic.is_usable and name not in planned)
-        self._static_servers = Counter(backend for backend, _ in usable)
 
     def note_servers(self, servers: Servers) -> None:
         """Count the operator's own servers that could take the requests of a held server."""

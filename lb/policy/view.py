@@ -5,17 +5,11 @@ and the status all decide from these types. For HAProxy, `lb.haproxy.api.show_st
 """
 
 from collections.abc import Mapping
-from enum import Enum, auto
+from enum import Enum, StrEnum, auto
 
 from msgspec import Struct
 
 from lb.policy.health import Health
-from lb.policy.usage import Traffic
-
-__all__ = [
-    "FULL_WEIGHT", "BackendView", "Check", "CheckState", "Responses", "ServerName", "ServerView", "Servers",
-    "Traffic", "WorkerIdentity", "WorkerView",
-]  # fmt: skip
 
 FULL_WEIGHT = 100
 """The value of `ServerView.slow_start` for a server that is not in slow start."""
@@ -37,6 +31,28 @@ class WorkerIdentity(Struct, frozen=True):
 
     pid: int
     started: int
+
+
+class Traffic(StrEnum):
+    """Whether a server gets new requests, or why it does not."""
+
+    ACTIVE = "active"
+    BACKUP = "backup in use"
+    STANDBY = "backup, not in use"
+    NO_WEIGHT = "weight 0"
+    DRAINED = "drained"
+    MAINTENANCE = "maintenance"
+    DOWN = "down"
+
+    @property
+    def gets_requests(self) -> bool:
+        """Whether load balancing chooses the server for new requests."""
+        return self in (Traffic.ACTIVE, Traffic.BACKUP)
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the server gets requests, or would as soon as the other servers are drained."""
+        return self.gets_requests or self is Traffic.STANDBY
 
 
 class CheckState(Enum):

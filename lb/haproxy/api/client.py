@@ -169,8 +169,8 @@ class HAProxy:
 
     async def load_config(
         self,
-        config: ParsedConfig | bytes,
-        before: ParsedConfig | bytes | None = None,
+        config: ParsedConfig,
+        before: ParsedConfig | None = None,
         states: Mapping[ServerName, AdminState] = MappingProxyType({}),
         *,
         must_reload: bool = False,
@@ -188,7 +188,6 @@ class HAProxy:
             ReloadError: the reload failed, or the new worker does not run `config`.
             HAProxyError: the state file cannot be written, or a response is invalid.
         """
-        config, before = _parsed(config), None if before is None else _parsed(before)
         start = trio.current_time()
         deadline = start + self._reload_timeout
         await self.master.wait_until_reachable(deadline)
@@ -209,19 +208,18 @@ class HAProxy:
             ReloadError: the worker still differs at `deadline` (on Trio's clock). The message describes the
                 difference.
         """
-        config = _parsed(config)
+        config = parse_config(config) if isinstance(config, bytes) else config
         while mismatch := await self.describe_mismatch(config):
             if trio.current_time() >= deadline:
                 raise ReloadError(f"the running haproxy does not have the new configuration: {mismatch}")
             await trio.sleep(POLL_INTERVAL)
 
-    async def describe_mismatch(self, config: ParsedConfig | bytes) -> str:
+    async def describe_mismatch(self, config: ParsedConfig) -> str:
         """Describe how the worker differs from `config`. Return "" if the worker runs `config`.
 
         A configuration that gossip-lb did not write has no digest, so only its servers are compared. If the
         worker cannot be queried, the error message is returned.
         """
-        config = _parsed(config)
         expected = config.digest
         try:
             running = await self.runtime.digest(config.digest_variable)
@@ -232,7 +230,7 @@ class HAProxy:
             return str(error)
 
     async def describe_server_mismatch(
-        self, config: ParsedConfig | bytes, backends: Collection[str] | None = None
+        self, config: ParsedConfig, backends: Collection[str] | None = None
     ) -> str:
         """Describe how the worker's servers differ from the servers in `config`. Return "" if they match.
 
@@ -247,17 +245,16 @@ class HAProxy:
             await self.describe_server_mismatch(config) if difference and backends is not None else difference
         )
 
-    async def lacks_servers(self, config: ParsedConfig | bytes) -> bool:
+    async def lacks_servers(self, config: ParsedConfig) -> bool:
         """Return whether `config` has servers that the worker cannot send requests to until a reload."""
         try:
             table = await self.runtime.table()
         except HAProxyError:
             return False
-        return await offload(len(table.addresses), lacks_servers, _parsed(config), table)
+        return await offload(len(table.addresses), lacks_servers, config, table)
 
-    async def compare(self, config: ParsedConfig | bytes, table: ServerTable) -> str:
+    async def compare(self, config: ParsedConfig, table: ServerTable) -> str:
         """Describe how `table` differs from the servers in `config`. Extra drained servers are ignored."""
-        config = _parsed(config)
         return await offload(
             max(len(config.addresses), len(table.addresses)), describe_difference, config, table
         )
@@ -335,10 +332,6 @@ class HAProxy:
             raise HAProxyError(
                 f"cannot write the state file {self._state_file}: {error.strerror} (see --state-file)"
             ) from error
-
-
-def _parsed(config: ParsedConfig | bytes) -> ParsedConfig:
-    return parse_config(config) if isinstance(config, bytes) else config
 
 
 def _abbreviate(digest: str | None) -> str:

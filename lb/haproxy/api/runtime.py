@@ -5,10 +5,9 @@ a second command.
 """
 
 import re
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from typing import Literal
 
-from lb.haproxy.api import statistics
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.observer import WorkerObserver
 from lb.haproxy.api.server_commands import (
@@ -32,7 +31,6 @@ from lb.haproxy.api.server_table import (
     parse_version,
 )
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.statistics import ServerStatistics
 from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
 from lb.policy.view import WorkerIdentity
 
@@ -98,14 +96,6 @@ class RuntimeApi:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
         return await self._reader.read(backends, variables)
-
-    async def statistics(self) -> Mapping[ServerName, ServerStatistics]:
-        """Return the statistics of all servers.
-
-        Raises:
-            HAProxyError: the worker does not respond, or the response is invalid.
-        """
-        return await statistics.ask(self._socket)
 
     async def sessions(self, servers: Container[ServerName]) -> list[str]:
         """Return the ids of the client sessions that use one of `servers`, oldest first.

@@ -140,8 +140,8 @@ async def test_an_agent_check_does_not_end_a_hold_and_resumes_afterwards(site):
     async with trio.open_nursery() as nursery:
         [listener] = await nursery.start(partial(trio.serve_tcp, say_ready, 0, host=HOST))
         agent = f" check agent-check agent-inter 50ms agent-port {listener.socket.getsockname()[1]}"
-        only_a = " check{% if server.name == 'a' %}" + agent + "{% endif %}{% if"
-        async with held_site(site, {" check{% if": only_a}) as held:
+        only_a = "}} check{% if server.name == 'a' %}" + agent + "{% endif +%}\n"
+        async with held_site(site, {"}} check\n": only_a}) as held:
             await eventually_async(lambda: checks)
             await held.hold()
             # An agent check that is already in progress may end the maintenance once.
