@@ -13,6 +13,7 @@ from msgspec import to_builtins
 from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
 from gossip.serf.members import MemberStatus
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.status import GRACE
 from lb.operator_drain.store import FullError
@@ -122,10 +123,11 @@ class CommandHandlers:
         content = await trio.to_thread.run_sync(self._history.content, entry)
         if content is None:
             return error_response(HTTPStatus.GONE, f"the file of change {entry.id} is no longer kept")
+        config = await trio.to_thread.run_sync(parse_config, content)
         reason = f"an operator rolled back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
         try:
-            problem = await self._restore(DesiredConfig(content, reason))
+            problem = await self._restore(DesiredConfig(config, reason))
         except SwapError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
         if problem:

@@ -22,7 +22,6 @@ from msgspec import Struct
 from gossip.errors import LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.drift.digests import ListDigests, ServerDigests, list_digests
-from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.offload import offload
 from lb.operator_drain.replication import peer_query
 
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
 
     from gossip.agent.agent import Agent
     from gossip.serf.queries import IncomingQuery
+    from lb.haproxy.config.parsed_config import ParsedConfig
 
 log = logging.getLogger("lb")
 
@@ -67,8 +67,8 @@ class DriftMonitor:
         self._role = role.encode("utf-8", "surrogateescape")
         self._backends = backends
         self._digests = ServerDigests(grace_period)
-        self._running: ParsedConfig | bytes | None = None
-        self._digested: ParsedConfig | bytes | None = None  # the configuration that `_own` describes
+        self._running: ParsedConfig | None = None
+        self._digested: ParsedConfig | None = None  # the configuration that `_own` describes
         self._own: ListDigests | None = None
         self._logged: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
@@ -79,7 +79,7 @@ class DriftMonitor:
         self._digests.retain(self._peers())
         return self._digests.drifted
 
-    def note(self, config: ParsedConfig | bytes) -> None:
+    def note(self, config: ParsedConfig) -> None:
         """Record that HAProxy now runs `config`."""
         self._running = config
         self._wake.set()
@@ -98,12 +98,7 @@ class DriftMonitor:
 
     async def _update_digest(self) -> None:
         if (running := self._running) is not None and running is not self._digested:
-            config = (
-                await trio.to_thread.run_sync(parse_config, running)
-                if isinstance(running, bytes)
-                else running
-            )
-            self._own = await offload(len(config.servers), list_digests, config, self._backends())
+            self._own = await offload(len(running.servers), list_digests, running, self._backends())
             self._digests.set_local(self._own.by_name, trio.current_time())
             self._digested = running
 

@@ -173,7 +173,7 @@ class ServerRows:
         if view is not None and view.is_down:
             details.append(failure_text(view) or "waiting for a health check")
         elif view is not None and view.check.has_timed_out and view.is_usable:
-            details.append(f"its health check timed out: {view.check.reason}")
+            details.append("busy: its health check times out, but it is kept in rotation")
         cause = self.drain_cause(server)
         if view is not None and view.is_drained and server.host:
             details.append(self._drain_text(cause or IN_HAPROXY, view))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import urllib.request
@@ -13,9 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES
 from tests.support.agents import free_block
-from tests.support.deploy_site import Client, deploy_site
-from tests.support.lb_cluster import TIMEOUT, BalancedSite, balanced_site
+from tests.support.load import Http, Traffic
+from tests.support.site import STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 playwright = pytest.importorskip(
@@ -24,6 +26,7 @@ playwright = pytest.importorskip(
 CHROMIUM = shutil.which("chromium")
 pytestmark = [
     pytest.mark.haproxy,
+    pytest.mark.soak,
     pytest.mark.skipif(not CHROMIUM, reason="CHROMIUM IS NOT INSTALLED: make accept-page"),
     pytest.mark.filterwarnings("ignore"),  # those of Playwright's own event loop
 ]
@@ -61,19 +64,20 @@ class Viewer:
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BalancedSite]:
-    with balanced_site(tmp_path_factory.mktemp("site")) as made:
-        for name in ("web-1", "web-2", "web-3", "web-4"):
-            made.add(name)
-        made.add(HOSTILE, f"note={HOSTILE}")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with Site(tmp_path_factory.mktemp("site")) as made:
+        made.add_balancer(flags=DETECTS_FAILURES)
+        made.add_hosts(4, DETECTS_FAILURES, application=STATIC)
+        made.add_host(HOSTILE, {**DETECTS_FAILURES, "tag": f"note={HOSTILE}"}, application=STATIC)
+        made.wait_until_idle()
         yield made
 
 
 @pytest.fixture
-def viewer(site: BalancedSite) -> Iterator[Viewer]:
+def viewer(site: Site) -> Iterator[Viewer]:
     with playwright.sync_playwright() as driver:
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        yield Viewer(browser.new_page(viewport={"width": 1280, "height": 860}), site.page)
+        yield Viewer(browser.new_page(viewport={"width": 1280, "height": 860}), site.balancers[0].page)
         browser.close()
 
 
@@ -81,7 +85,7 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
     viewer.page.evaluate("window.untouched = true")
     viewer.sees("web-2", "alive")
     viewer.picture("all-alive")
-    site.kill("web-2")
+    site.hosts[1].kill()
     viewer.page.wait_for_selector(
         "#events li:has-text('web-2'):has-text('suspected')", timeout=TIMEOUT * 1000
     )
@@ -95,7 +99,7 @@ def test_dashboard_shows_a_killed_server_as_suspected_then_failed_then_removed(v
 
 
 def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_condition(viewer, site):
-    site.kill("web-3", server_too=False)
+    site.hosts[2].kill_daemon()
     viewer.sees("web-3", "failed")
     viewer.page.wait_for_selector("#phase:has-text('held')", timeout=TIMEOUT * 1000)
     assert "To end it: restart the agents" in viewer.page.inner_text("#why")
@@ -107,20 +111,19 @@ def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_cond
 
 @pytest.mark.parametrize("width", [1280, 390])
 def test_failing_backend_leads_the_dashboard_at_any_width(tmp_path, width):
-    with deploy_site(tmp_path) as site, playwright.sync_playwright() as driver:
-        site.add("web-1", "svc.web=8001", "rel.web=v42")
-        site.add("web-2")
+    with Site(tmp_path) as site, playwright.sync_playwright() as driver:
+        site.add_balancer()
+        site.add_host(flags={"tag": "rel.web=v42"}, application=STATIC)
+        site.add_host().fail_requests(1)
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        viewer = Viewer(browser.new_page(viewport={"width": width, "height": 860}), site.balanced.page)
+        viewer = Viewer(browser.new_page(viewport={"width": width, "height": 860}), site.balancers[0].page)
         viewer.page.wait_for_selector("h1:has-text('web: 2 of 2 servers healthy')", timeout=TIMEOUT * 1000)
         assert "v42 on 1 of 2 hosts" in viewer.page.inner_text("#servers")
-        site.applications["web-2"][0].status = 500
-        with Client(f"http://{site.balanced.block}.1:8080/"):
+        with site.load([Traffic("GET", 20, Http())]):
             viewer.page.wait_for_selector("h1 .critical:has-text('failed, at web-2')", timeout=TIMEOUT * 1000)
             viewer.page.wait_for_selector("#servers td.bad:has-text('100%')", timeout=TIMEOUT * 1000)
-        for (application,) in site.applications.values():
-            application.shutdown()
-            application.server_close()
+        for host in site.hosts:
+            host.signal_application(signal.SIGKILL)
         viewer.page.wait_for_selector("h1:has-text('web: 0 of 2 servers healthy')", timeout=TIMEOUT * 1000)
         viewer.page.wait_for_selector("#events li:has-text('is down')", timeout=TIMEOUT * 1000)
         viewer.picture(f"backend-down-{width}")
@@ -132,7 +135,8 @@ def test_failing_backend_leads_the_dashboard_at_any_width(tmp_path, width):
 
 
 def test_hold_is_shown_with_the_command_that_ends_it(viewer, site):
-    site.add("web-9", "hold.a=deploy failed 1 1 <img/src=x>", f"why.a={HOSTILE}")
+    tags = ["hold.a=deploy failed 1 1 <img/src=x>", f"why.a={HOSTILE}"]
+    site.add_host("web-9", {**DETECTS_FAILURES, "tag": tags}, application=STATIC)
     viewer.page.wait_for_selector("#hold-list li:has-text('failed')", timeout=TIMEOUT * 1000)
     assert "run on web-9: gossip undrain --service '<img/src=x>'" in viewer.page.inner_text("#hold-list")
     assert f"deploy of <img/src=x>: failed: {HOSTILE}" in viewer.page.inner_text("#events")
@@ -151,7 +155,7 @@ def test_markup_in_names_and_tags_stays_text(viewer, site):
 
 def test_dashboard_sends_requests_only_to_its_own_agent(viewer, site):
     viewer.sees("web-1", "alive")
-    assert viewer.asked == {site.page.removeprefix("http://")}
+    assert viewer.asked == {site.balancers[0].page.removeprefix("http://")}
 
 
 def test_dashboard_is_usable_with_only_a_keyboard(viewer, site):

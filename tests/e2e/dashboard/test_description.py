@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.lb_cluster import balanced_site
+from tests.support.site import STATIC, Site
 
 pytestmark = [
     pytest.mark.haproxy,
+    pytest.mark.soak,
     pytest.mark.skipif(
         not find_spec("schemathesis"), reason="SCHEMATHESIS IS NOT INSTALLED: make accept-page"
     ),
@@ -18,14 +19,12 @@ pytestmark = [
 ]
 
 
-def test_every_response_matches_the_description(tmp_path: Path) -> None:
-    with balanced_site(tmp_path) as site:
-        site.add("web-1")
-        command = [str(Path(sys.executable).with_name("schemathesis")), "run", "--checks=all", "-n", "50"]
-        done = subprocess.run(
-            [*command, f"--url={site.page}", f"{site.page}/v1/openapi.json"],
-            capture_output=True,
-            text=True,
-            cwd=tmp_path,
-        )
+def test_every_response_matches_the_description(site: Site, tmp_path: Path) -> None:
+    page = site.add_balancer().page
+    site.add_host(flags={"tag": "rel.web=v42"}, application=STATIC)
+    site.wait_until_idle()
+    command = [str(Path(sys.executable).with_name("schemathesis")), "run", "--checks=all", "-n", "50"]
+    done = subprocess.run(
+        [*command, f"--url={page}", f"{page}/v1/openapi.json"], capture_output=True, text=True, cwd=tmp_path
+    )
     assert done.returncode == 0, done.stdout

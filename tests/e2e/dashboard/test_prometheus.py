@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import signal
 import subprocess
+import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -16,13 +18,14 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.deploy_site import Client, DeploySite, deploy_site
-from tests.support.lb_cluster import TIMEOUT, BalancedSite
+from tests.support.load import browsers
 from tests.support.paths import ROOT
+from tests.support.site import TIMEOUT, Site
 from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.haproxy,
+    pytest.mark.soak,
     pytest.mark.skipif(
         not shutil.which("prometheus"), reason="PROMETHEUS IS NOT INSTALLED: make accept-page"
     ),
@@ -32,17 +35,17 @@ MONITORING = ROOT / "deploy" / "monitoring"
 
 
 class Prometheus:
-    """Scrapes `targets` every second and evaluates the shipped alert rules without their delays."""
+    """Scrapes the site as the shipped configuration does, and evaluates the rules without their ``for``."""
 
-    def __init__(self, folder: Path, site: BalancedSite) -> None:
+    def __init__(self, folder: Path, site: Site) -> None:
         self._where = f"{site.block}.250:9090"
         rules = re.sub(r"\n +for: .*", "", (MONITORING / "alerts.yml").read_text())
         (folder / "alerts.yml").write_text(rules)
         config = yaml.safe_load((MONITORING / "prometheus.yml").read_text())
-        config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
+        config["global"]["evaluation_interval"] = "1s"  # the rules about traffic have their own interval
         job = config["scrape_configs"][0]
         del job["dns_sd_configs"]
-        job["static_configs"] = [{"targets": [site.page.removeprefix("http://")]}]
+        job["static_configs"] = [{"targets": [site.balancers[0].page.removeprefix("http://")]}]
         (folder / "prometheus.yml").write_text(yaml.safe_dump(config))
         command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data"]
         with (folder / "prometheus.log").open("wb") as log:
@@ -71,22 +74,16 @@ class Prometheus:
 
 
 @pytest.fixture(scope="module")
-def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DeploySite]:
-    folder = tmp_path_factory.mktemp("site")
-    (folder / "health").touch()  # the file servers of `site` respond to the health check with this file
-    with deploy_site(folder) as made:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with Site(tmp_path_factory.mktemp("site")) as made:
+        made.add_balancer()
+        made.add_hosts(3, {"tag": "rel.web=v42"})
+        made.wait_until_idle()
         yield made
 
 
 @pytest.fixture(scope="module")
-def site(hosts: DeploySite) -> BalancedSite:
-    for name in ("web-1", "web-2", "web-3"):
-        hosts.balanced.add(name, "rel.@role=v42")
-    return hosts.balanced
-
-
-@pytest.fixture(scope="module")
-def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> Iterator[Prometheus]:
+def prometheus(tmp_path_factory: pytest.TempPathFactory, site: Site) -> Iterator[Prometheus]:
     started = Prometheus(tmp_path_factory.mktemp("prometheus"), site)
     try:
         eventually(lambda: bool(started.value('up{job="gossip"} == 1')), TIMEOUT, "a scrape")
@@ -95,12 +92,17 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory, site: BalancedSite) -> 
         started.stop()
 
 
-def test_alerts_fire_for_a_killed_member_and_for_a_held_change(prometheus, site):
-    on_a_busy_machine = {"GossipAgentSlow", "GossipBalancerDrifts", "GossipServersDown"}
-    assert prometheus.firing() <= on_a_busy_machine
-    site.kill("web-2", server_too=False)
-    eventually(lambda: "GossipMemberFailed" in prometheus.firing(), TIMEOUT, "the alert")
-    eventually(lambda: "GossipChangeHeld" in prometheus.firing(), TIMEOUT, "the other alert")
+def test_stray_errors_raise_no_alert_and_a_third_of_the_requests_failing_does(prometheus, site, show):
+    for host in site.hosts:
+        host.fail_requests(0.001)
+    with site.load() as load:
+        load.wait_for(2000)
+        assert not prometheus.value('count_over_time(ALERTS{alertname=~"Gossip.*Failing"}[1h])')
+        assert "requests are failing" not in site.balancers[0].log()
+        site.hosts[0].fail_requests(1)
+        start = time.monotonic()
+        eventually(lambda: "GossipRequestsFailing" in prometheus.firing(), TIMEOUT, "the alert")
+        show(f"GossipRequestsFailing fired after {time.monotonic() - start:.1f} s")
 
 
 def dashboard() -> list[tuple[str, str]]:
@@ -109,30 +111,31 @@ def dashboard() -> list[tuple[str, str]]:
     return [(panel["title"], target["expr"]) for panel in panels for target in panel["targets"]]
 
 
-def test_errors_raise_an_alert_and_every_query_of_the_dashboard_returns_data(prometheus, hosts, site):
-    hosts.add("web-4")  # some graphs show only recent changes
-    (application,) = hosts.applications["web-4"]
-    application.status = 500
+def test_every_query_of_the_dashboard_returns_data(prometheus, site):
+    site.add_host().fail_requests(1)  # some graphs show only recent changes, or only servers with errors
 
     def missing() -> set[str]:
         empty = {title for title, query in dashboard() if not prometheus.value(query.replace("$job", ".*"))}
         return empty - {"Days until a certificate expires"}  # this site has no certificates
 
-    with Client(f"http://{site.block}.1:8080/health?as=client"):
-        eventually(lambda: "GossipRequestsFailing" in prometheus.firing(), TIMEOUT, "the alert for errors")
-        eventually(lambda: not missing(), TIMEOUT, f"data for {missing()}")
-    application.health = 500
+    with site.load(browsers(10)):
+        eventually(lambda: not missing(), TIMEOUT, lambda: f"data for {missing()}")
 
 
-def test_alerts_fire_for_a_failed_deploy_and_for_a_backend_that_is_down(prometheus, site):
-    site.add("web-5", "hold.a=deploy failed 1 1 shop")
-    eventually(lambda: "GossipDeployFailed" in prometheus.firing(), TIMEOUT, "the alert for the deploy")
+def test_alerts_fire_for_failures_of_members_deploys_and_servers(prometheus, site):
+    def wait_for(*alerts: str) -> None:
+        eventually(lambda: set(alerts) <= prometheus.firing(), TIMEOUT, str(alerts))
+
+    site.hosts[1].kill_daemon()
+    wait_for("GossipMemberFailed", "GossipChangeHeld")
+    assert site.hosts[2].gossip("tags", "--set", "hold.a:v43=deploy failed 1 1 web").returncode == 0
+    wait_for("GossipDeployFailed", "GossipReleaseStopped")
     assert "GossipBackendDown" not in prometheus.firing()
-    site.servers["web-1"].kill()
-    eventually(lambda: "GossipServersDown" in prometheus.firing(), TIMEOUT, "the alert for the server")
-    for server in site.servers.values():
-        server.kill()
-    eventually(lambda: "GossipBackendDown" in prometheus.firing(), TIMEOUT, "the alert for the backend")
+    site.hosts[0].signal_application(signal.SIGKILL)
+    wait_for("GossipServersDown")
+    for host in site.hosts:
+        host.signal_application(signal.SIGKILL)
+    wait_for("GossipBackendDown")
 
 
 def test_promtool_accepts_the_rules_and_the_configuration():

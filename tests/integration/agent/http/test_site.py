@@ -11,7 +11,7 @@ import trio
 
 from gossip.agent.http import app
 from gossip.agent.http.api import Api
-from tests.integration.agent.harness import eventually, join, running
+from tests.integration.agent.harness import declare_failed, eventually, join, running
 from tests.integration.agent.http.web import ask, ask_json
 
 HTTP = {"http": "127.0.0.1:0"}
@@ -38,12 +38,15 @@ async def test_suspicion_shows_its_accuser_and_deadline():
             if row["name"] == "b" and row["suspicion"]
         )
 
-    async with running("a", "127.134.1.3", **HTTP) as a:
+    async with running("a", "127.134.1.3", detects_failures=True, **HTTP) as a:
         async with running("b", "127.134.1.4") as b:
             await join(a, b)
             a.driver.observers.append(look)
         await eventually(lambda: bool(suspicions), "a suspicion")
+        declare_failed(a, "b")
         case = (await ask_json(a, "/v1/members/b"))["case"]
+        _, _, metrics = await ask(a, "/metrics")
+    assert b'gossip_suspicions_total{outcome="failed"} 1\n' in metrics
     assert suspicions[0]["accuser"] == "a"
     assert suspicions[0]["since"] < suspicions[0]["deadline"]
     assert "suspected" in [entry["kind"] for entry in case["entries"]]

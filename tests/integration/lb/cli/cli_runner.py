@@ -7,6 +7,16 @@ from typing import Any
 import pytest
 
 from lb.cli import run
+from tests.support.site import Balancer
+
+DETECTS_FAILURES = {"profile": "local"}
+"""The flags for the members of a test that waits for a member to be declared failed."""
+
+
+def metric(balancer: Balancer, series: str) -> float:
+    """Return the value of `series`, which is a metric's name followed by its labels."""
+    values = dict(line.rsplit(" ", 1) for line in balancer.get("/metrics").splitlines())
+    return float(values[series])
 
 
 class CliRunner:

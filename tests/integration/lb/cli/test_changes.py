@@ -4,36 +4,36 @@ import json
 
 import pytest
 
-from lb.cli import run
 from lb.cli.format_changes import format_diff, format_history, format_plan
-from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.integration.lb.cli.cli_runner import CliRunner
+from tests.support.site import STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
 def test_history_and_diff_show_each_change_with_its_reason(tmp_path, capsys):
-    def said(*words: str, code: int = 0) -> str:
-        assert run([*words, f"--config-path={tmp_path / 'haproxy.cfg'}"]) == code
-        output = capsys.readouterr()
-        return output.err if code else output.out
-
-    with balanced_site(tmp_path) as site:
-        site.add("web-1")
-        site.add("web-2")
-        eventually(lambda: "web-2 arrived" in said("history"), TIMEOUT, "the last change in the history")
-        *_, last = json.loads(said("history", "--format=json"))["changes"]
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer(flags={"min-reload-interval": "0.5s"})
+        run_command = CliRunner(balancer.config, capsys).run_command
+        site.add_host(application=STATIC)
+        eventually(lambda: "web-1 arrived" in run_command("history"), TIMEOUT, "the first change")
+        site.add_host(application=STATIC)
+        eventually(
+            lambda: "web-2 arrived" in run_command("history"), TIMEOUT, "the last change in the history"
+        )
+        *_, last = json.loads(run_command("history", "--format=json"))["changes"]
         logged = f"event=lb.swap id={last['id']} "
-        eventually(lambda: logged in (tmp_path / "lb-1.log").read_text(), TIMEOUT, "the same ID in the log")
-        change = said("diff", str(last["id"]))
+        eventually(lambda: logged in balancer.log(), TIMEOUT, "the same ID in the log")
+        change = run_command("diff", str(last["id"]))
         assert "\n+    server web-2 " in change
         assert "\n-    server" not in change
         assert "LB_DIGEST" not in "".join(line for line in change.splitlines() if line[:1] in "+-")
-        backwards = said("diff", str(last["id"]), "1")
+        backwards = run_command("diff", str(last["id"]), "1")
         assert "\n-    server web-2 " in backwards
         assert "\n+    server" not in backwards
         nothing = "No changes pending.\n"
-        eventually(lambda: said("plan") == nothing, TIMEOUT, "the last change in effect")
-        assert "there is no change '99': see 'gossip-lb history'" in said("diff", "99", code=2)
+        eventually(lambda: run_command("plan") == nothing, TIMEOUT, "the last change in effect")
+        assert "there is no change '99': see 'gossip-lb history'" in run_command("diff", "99", code=2)
 
 
 def test_history_names_a_member_with_several_services_once():

@@ -1,39 +1,36 @@
 """``gossip-lb drain`` and ``undrain`` apply to all load balancers and survive restarts."""
 
-import socket
-from pathlib import Path
-
 import pytest
 
-from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner
+from tests.support.site import STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
 @pytest.mark.system
 def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
-    with balanced_site(tmp_path) as site:
-        first = CliRunner(tmp_path / "haproxy.cfg", capsys)
-        site.add("web-1")
-        site.add("web-2")
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer(flags=DETECTS_FAILURES)
+        first = CliRunner(balancer.config, capsys)
+        host, _ = site.add_hosts(2, DETECTS_FAILURES, application=STATIC)
         eventually(lambda: first.in_haproxy() == {"web-1": "UP", "web-2": "UP"}, TIMEOUT, "both servers")
         assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
         eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain")
         assert "by an operator (to undo: gossip-lb undrain" in " ".join(first.run_command("status").split())
 
-        second = CliRunner(site.add_balancer(), capsys)
+        second = CliRunner(site.add_balancer(flags=DETECTS_FAILURES).config, capsys)
         eventually(
-            lambda: second.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the newcomer's drain"
+            lambda: second.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain at lb-2"
         )
-        site.restart_balancer()
-        eventually(lambda: "web-1" in first.in_haproxy(), TIMEOUT, "an answer")
+        balancer.restart_daemon()
+        eventually(lambda: "web-1" in first.in_haproxy(), TIMEOUT, "a response")
         assert first.in_haproxy()["web-1"] == "DRAIN"
 
-        site.kill("web-1")
+        host.kill()
         absent = "drained by an operator, and currently not in HAProxy: web-1"
         eventually(lambda: absent in first.status_text(), TIMEOUT, "the failed server is out")
-        site.start("web-1")
+        host.start(STATIC)
         eventually(lambda: first.in_haproxy().get("web-1") == "DRAIN", TIMEOUT, "the server is back, drained")
 
         eventually(lambda: len(first.status()["servers"]) == 2, TIMEOUT, "both servers")
@@ -44,7 +41,7 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
             )
 
         first.run_command("drain", "web-2")
-        site.kill_balancer()
+        balancer.kill_daemon()
         eventually(
             lambda: "load balancer lb-1 has failed" in second.status()["headline"], TIMEOUT, "the failure"
         )
@@ -52,31 +49,23 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         assert "will get the command when back: lb-1" in " ".join(
             second.run_command("undrain", "web-2").split()
         )
-        site.restart_balancer()
-        eventually(lambda: first.in_haproxy().get("web-2") == "UP", TIMEOUT, "the word that lb-1 missed")
+        balancer.restart_daemon()
+        eventually(lambda: first.in_haproxy().get("web-2") == "UP", TIMEOUT, "the command that lb-1 missed")
         assert "no member is called 'web-9'" in first.run_command("drain", "web-9", code=2)
-
-
-def send(admin_socket: Path, command: str) -> None:
-    with socket.socket(socket.AF_UNIX) as admin:
-        admin.connect(str(admin_socket))
-        admin.sendall(f"{command}\n".encode())
-        assert admin.recv(100) == b"\n"
 
 
 @pytest.mark.haproxy
 def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
-    with balanced_site(tmp_path) as site:
-        first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
-        site.add("web-1")
-        site.add("web-2")
-        both_up = {"web-1": "UP", "web-2": "UP"}
-        eventually(lambda: first.in_haproxy() == second.in_haproxy() == both_up, TIMEOUT, "both servers")
+    with Site(tmp_path) as site:
+        lb_1, lb_2 = site.add_balancer(), site.add_balancer()
+        first, second = CliRunner(lb_1.config, capsys), CliRunner(lb_2.config, capsys)
+        site.add_hosts(2, application=STATIC)
+        site.wait_until_idle()
 
         def run_command(*words: str, code: int = 0) -> str:
             return " ".join(first.run_command(*words, code=code).split())
 
-        send(tmp_path / "lb-2" / "a", "set weight web/web-2 0")
+        lb_2.ask_haproxy("set weight web/web-2 0")
         assert run_command("drain", "web-1").startswith(
             "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
         )
@@ -85,9 +74,9 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
         assert second.in_haproxy()["web-1"] == "UP", "web-2 cannot be the last server there"
         assert "at lb-1 web-2 gets no requests at lb-2: its weight is 0" in run_command("undrain", "web-2")
 
-        send(tmp_path / "a", "set server web/web-1 state maint")
+        lb_1.ask_haproxy("set server web/web-1 state maint")
         assert "send 'set server web/web-1 state ready'" in run_command("undrain", "web-1")
-        send(tmp_path / "a", "set weight web/web-2 0")
+        lb_1.ask_haproxy("set weight web/web-2 0")
         assert "NO SERVER" in run_command("status", code=3)
         frozen = run_command("freeze")
         assert "no requests for web/web-1: it is in maintenance" in frozen

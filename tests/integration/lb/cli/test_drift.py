@@ -4,8 +4,8 @@ import sys
 
 import pytest
 
-from tests.integration.lb.cli.cli_runner import CliRunner
-from tests.support.lb_cluster import TIMEOUT, balanced_site
+from tests.integration.lb.cli.cli_runner import CliRunner, metric
+from tests.support.site import STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 QUICK_TO_ASK = (
@@ -24,16 +24,16 @@ QUICK_TO_ASK = (
 @pytest.mark.system
 def test_frozen_balancer_is_reported_as_drifted_until_unfrozen(tmp_path, capsys, monkeypatch):
     monkeypatch.setenv("GOSSIP_LB_SETTLE_MAX", "2s")  # a change may take this long, and ten seconds
-    with balanced_site(tmp_path, QUICK_TO_ASK) as site:
-        first, second = CliRunner(tmp_path / "haproxy.cfg", capsys), CliRunner(site.add_balancer(), capsys)
-        site.add("web-1")
+    with Site(tmp_path) as site:
+        first, second = (CliRunner(site.add_balancer(program=QUICK_TO_ASK).config, capsys) for _ in range(2))
+        site.add_host(application=STATIC)
         eventually(lambda: second.in_haproxy().get("web-1") == "UP", TIMEOUT, "web-1 at both")
         second.run_command("freeze")
-        site.add("web-2")
+        site.add_host(application=STATIC)
         eventually(lambda: list(first.status()["drifted"]) == ["lb-2"], TIMEOUT, "the drift")
         assert "DRIFT: lb-2 has had a different server list for" in first.status_text()
-        assert site.metric("gossip_lb_config_drift") == 1
-        assert list(site.ask("/v1/lb")["drifted"]) == ["lb-2"]
+        assert metric(site.balancers[0], "gossip_lb_config_drift") == 1
+        assert "lb-2 has a different server list" in first.status()["headline"]
 
         second.run_command("unfreeze")
         eventually(lambda: not first.status()["drifted"], TIMEOUT, "the end of the drift")

@@ -1,14 +1,13 @@
 """Tests ``gossip-lb status`` with a real HAProxy and cluster, and with malicious member names."""
 
-import json
-
 import pytest
 
 from lb.cli import run
 from lb.cli.format_status import WIDTH, age, format_status
+from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner, metric
 from tests.support.agents import free_block
 from tests.support.forked import Forked
-from tests.support.lb_cluster import BALANCER, TIMEOUT, balanced_site
+from tests.support.site import BALANCER, STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 NOW = 1_700_000_000.0
@@ -38,45 +37,39 @@ RESPONSE = {
 
 
 @pytest.mark.haproxy
-def test_status_shows_both_server_states_and_exits_3_when_held(tmp_path, capsys):
-    def status(*flags: str) -> int:
-        return run(["status", f"--config-path={tmp_path / 'haproxy.cfg'}", *flags])
+def test_healthy_server_of_a_failed_agent_is_explained_without_advising_a_command_on_its_host(
+    tmp_path, capsys
+):
+    assert "Cannot reach gossip-lb" in CliRunner(tmp_path / "haproxy.cfg", capsys).run_command(
+        "status", code=1
+    )
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer(flags={**DETECTS_FAILURES, "health-check": None})
+        operator = CliRunner(balancer.config, capsys)
+        _, host = site.add_hosts(2, DETECTS_FAILURES, application=STATIC)
+        site.wait_until_idle()
+        eventually(
+            lambda: "HAProxy runs the desired" in operator.status_text(), TIMEOUT, "the balancer at rest"
+        )
+        at_rest = " ".join(operator.run_command("status").split())
+        assert "web/web-1 added: arrived, reported by web-1" in at_rest
+        assert "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to" in at_rest
+        assert (balancer.folder / ".lb.control").stat().st_mode & 0o777 == 0o600
 
-    assert status() == 1
-    assert "Cannot reach gossip-lb" in capsys.readouterr().err
-    with balanced_site(tmp_path) as site:
-        site.add("web-1")
-        site.add("web-2")
-        texts = []
-
-        def is_at_rest() -> bool:
-            code = status()
-            texts.append(capsys.readouterr().out)
-            return (
-                code == 0 and "web-2" in texts[-1] and "HAProxy runs the desired configuration" in texts[-1]
-            )
-
-        eventually(is_at_rest, TIMEOUT, "the balancer at rest")
-        assert (tmp_path / ".lb.control").stat().st_mode & 0o777 == 0o600
-        site.kill("web-2", server_too=False)
-        eventually(lambda: status() == 3, TIMEOUT, "the hold")
-        capsys.readouterr()
-        assert status("--format=json") == 3
-        response = json.loads(capsys.readouterr().out)
-        assert site.metric("gossip_lb_held") == site.metric('gossip_lb_phase{phase="held"}') == 1
-        assert site.metric('gossip_lb_servers{haproxy="UP"}') == 2
-    assert (response["severity"], response["phase"]) == ("warning", "held")
+        assert host.gossip("tags", "--set", "hold.a=deploy failed 1 1 api").returncode == 0
+        eventually(lambda: "run on web-2" in operator.status_text(), TIMEOUT, "the failed deploy")
+        host.kill_daemon()
+        eventually(lambda: operator.status()["phase"] == "held", TIMEOUT, "the delayed removal")
+        text, response = operator.run_command("status", code=3), operator.status()
+        assert metric(balancer, "gossip_lb_held") == metric(balancer, 'gossip_lb_phase{phase="held"}') == 1
+        assert metric(balancer, 'gossip_lb_servers{haproxy="UP"}') == 2
+    assert "if the host is gone for good, run: gossip force-leave web-2" in text
+    assert "gossip undrain" not in text
+    assert response["severity"] == "warning"
     assert "haproxy to report the servers DOWN" in response["waits_for"]
     kept = response["servers"][1]
-    assert kept["notes"] == ["held: disputed"]
+    assert (kept["gossip"], kept["haproxy"], kept["notes"]) == ("failed", "UP", ["held: disputed"])
     assert kept["detail"] == "kept: its agent has failed, but the server passes its health check"
-    assert "web/web-1 added: arrived, reported by web-1" in texts[-1]
-    advice = "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to"
-    assert advice in " ".join(texts[-1].split())  # it is wrapped
-    assert {row["member"]: (row["gossip"], row["haproxy"]) for row in response["servers"]} == {
-        "web-1": ("alive", "UP"),
-        "web-2": ("failed", "UP"),
-    }
 
 
 @pytest.mark.parametrize(

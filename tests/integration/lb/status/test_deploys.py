@@ -1,0 +1,48 @@
+"""What the status commands and ``gossip-lb undrain`` say about deploys, drains and releases."""
+
+import signal
+
+import pytest
+
+from tests.integration.lb.cli.cli_runner import CliRunner, metric
+from tests.support.agents import OURS
+from tests.support.site import STATIC, TIMEOUT, Site
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.haproxy
+FAILS_ON_REQUEST = "touch started; for _ in $(seq 3000); do [ -e fail ] && exit 7; sleep 0.05; done"
+
+
+def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_path, capsys):
+    def undrain() -> str:
+        output = " ".join(operator.run_command("undrain", "web-2").split())
+        return output.removeprefix("web-2 gets no requests at lb-1: ")
+
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer()
+        operator = CliRunner(balancer.config, capsys)
+        other, host = site.add_hosts(2, {"tag": "rel.web=v41"}, application=STATIC)
+        site.wait_until_idle()
+        assert host.gossip("drain").returncode == 0
+        assert undrain() == "'gossip drain' has drained it; run 'gossip undrain --service web' on its host"
+        assert host.gossip("undrain").returncode == 0
+
+        deploy = host.spawn(
+            [*OURS, "deploy", "--release=v42", "--up-timeout=1s", "--", "sh", "-c", FAILS_ON_REQUEST],
+            "deploy.log",
+        )
+        eventually((host.folder / "started").exists, TIMEOUT, "the command")
+        assert undrain() == "a deploy is running on its host, and puts it back when it has finished"
+        host.signal_application(signal.SIGKILL)
+        (host.folder / "fail").touch()
+        deploy.wait(TIMEOUT)
+        eventually(lambda: "deploy failed on web-2" in operator.status()["headline"], TIMEOUT, "the failure")
+        assert "or repair the service and run 'gossip undrain --service web' there" in undrain()
+
+        assert "web: release v42 is stopped, because it failed on web-2" in operator.status()["headline"]
+        eventually(lambda: "failed: " in other.gossip("status").stdout, TIMEOUT, "the failure at web-1")
+        for text in (operator.status_text(), other.gossip("status").stdout, other.gossip("top").stdout):
+            assert "web: v41 on 1 of 2 hosts, v42 on 1" in text
+            assert "web-2: deploy of web (v42): failed: the command exited with 7" in text
+        assert metric(balancer, 'gossip_lb_release_hosts{backend="web",release="v42"}') == 1
+        assert metric(balancer, 'gossip_lb_backend_stopped_releases{backend="web"}') == 1
