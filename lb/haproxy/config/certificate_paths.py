@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from lb.haproxy.config.bind import Variables, expand_variables, variables_after
 from lb.haproxy.config.includes import IncludedFile
-from lb.haproxy.config.parser import abridged, sections, split_words
+from lb.haproxy.config.parser import sections, split_words
 
 _DIRECTIVES = ("bind", "default-bind", "ssl-f-use", "server", "default-server", "server-template", "load")
 """The directives whose options can name a certificate."""
@@ -33,7 +33,7 @@ def find_references(
     found: list[CertificateReference] = []
     start, global_bases = directory, dict[str, str]()
     for file in files:
-        for section in sections(abridged(file.content, b"crt", b"key", b"$")):
+        for section in sections(file.content):
             bases = global_bases if section.keyword == "global" else dict(global_bases)
             for line in section.lines:
                 variables = variables_after(line, variables)

@@ -5,7 +5,7 @@ the certificates and the ACME account. `lb.daemon.https_files` finds those.
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from ipaddress import ip_network
 
 from msgspec import Struct
@@ -13,13 +13,11 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
 from lb.haproxy.render.routes import REQUEST_HOST
-from lb.haproxy.render.values import check_path, is_bind
+from lb.haproxy.render.values import acl_lines, check_bind, check_path
 
 HTTPS_PORT = 443
 MAX_PATH = 1000
 MAX_TRUSTED_PROXIES = 1000
-MAX_PATTERNS_PER_LINE = 32
-"""HAProxy limits a line to 64 words. Several ``acl`` lines with one name form a single ACL."""
 _CHALLENGES = "/.well-known/acme-challenge/"
 _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{43}")
 _HSTS_HEADER = "Strict-Transport-Security"
@@ -54,8 +52,7 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if not self.listen:
             raise ConfigError('listen is empty: write it like [":443"]')
         for address in self.listen:
-            if not is_bind(address):
-                raise ConfigError(f"listen {address!a:.80}: write it like :443, 127.0.0.1:8443 or [::]:443")
+            check_bind("listen", address)
         if self.redirect_port is not None and not 1 <= self.redirect_port <= MAX_PORT:
             raise ConfigError(f"redirect_port: use a port from 1 to {MAX_PORT}")
         if self.hsts_max_age and not _HSTS_MAX_AGE.fullmatch(self.hsts_max_age):
@@ -97,7 +94,9 @@ class Https(Struct, frozen=True):
         """The arguments of the ``bind`` lines."""
         # Without a certificate, HAProxy starts only with strict-sni.
         options = f"ssl crt-list {self.crt_list} alpn h2,http/1.1{'' if self.names else ' strict-sni'}"
-        return tuple(f"{address} {options}" for address in self.settings.listen)
+        # The operator's options come last, so that they override ours.
+        listen = (each.partition(" ") for each in self.settings.listen)
+        return tuple(f"{address} {options} {extra}".rstrip() for address, _, extra in listen)
 
     def rules(self) -> Iterator[str]:
         """Yield the lines for ACME challenges, HSTS and the redirect. They follow `forwarding_rules`."""
@@ -123,8 +122,8 @@ class Https(Struct, frozen=True):
         if not names:
             return
         parents = [name.removeprefix("*.") for name in names if name.startswith("*.")]
-        yield from _acl(f"has_certificate {REQUEST_HOST} -m str", (n for n in names if n[0] != "*"))
-        yield from _acl(f"has_certificate {REQUEST_HOST},field(2,.,0) -m str", parents)
+        yield from acl_lines(f"has_certificate {REQUEST_HOST} -m str", (n for n in names if n[0] != "*"))
+        yield from acl_lines(f"has_certificate {REQUEST_HOST},field(2,.,0) -m str", parents)
         first_address = self.settings.listen[0].split()[0]
         port = self.settings.redirect_port or int(first_address.rpartition(":")[2])
         suffix = "" if port == HTTPS_PORT else f":{port}"
@@ -145,7 +144,7 @@ def forwarding_rules(
     The peer's address is then appended, unless the operator has set ``option forwardfor`` for that purpose.
     """
     if is_edge:
-        yield from _acl("trusted_proxy src", trusted_proxies)
+        yield from acl_lines("trusted_proxy src", trusted_proxies)
         condition = " unless trusted_proxy" if trusted_proxies else ""
         yield f"http-request del-header X-Forwarded-For{condition}"
         yield f"http-request del-header X-Forwarded-Proto{condition}"
@@ -197,9 +196,3 @@ def check_trusted_proxies(networks: tuple[str, ...]) -> None:
 def _check_thumbprint(thumbprint: str) -> None:
     if thumbprint and not _THUMBPRINT.fullmatch(thumbprint):
         raise ConfigError(f"acme_thumbprint {thumbprint!a:.60}: expected 43 letters, digits, '_' or '-'")
-
-
-def _acl(start: str, patterns: Iterable[str]) -> Iterator[str]:
-    patterns = list(patterns)
-    for first in range(0, len(patterns), MAX_PATTERNS_PER_LINE):
-        yield f"acl {start} {' '.join(patterns[first : first + MAX_PATTERNS_PER_LINE])}"

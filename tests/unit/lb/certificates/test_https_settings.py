@@ -25,6 +25,12 @@ def test_hsts_is_sent_only_over_https(settings, policy):
     assert is_https_line(rule)
 
 
+def test_listen_takes_bind_options():
+    https = Https(HttpsSettings(certificates="/c", listen=(":8443 accept-proxy",)), "/list", ("a.example",))
+    assert https.binds == (":8443 ssl crt-list /list alpn h2,http/1.1 accept-proxy",)
+    assert ":8443%[pathq] code 308" in list(https.rules())[-1]
+
+
 def test_default_is_a_redirect_without_hsts():
     assert [rule.split()[:2] for rule in rules()] == [
         ["acl", "has_certificate"],
