@@ -80,7 +80,10 @@ class ControlPlane:
         self._core = core
 
     def _in_maintenance(self) -> set[str]:
-        return set()
+        running = self._core.applier.running
+        return (
+            {name for name, proxy in running.proxies.items() if proxy.is_in_maintenance} if running else set()
+        )
 
     async def run(self) -> None:
         """Serve the control socket and answer other members, until cancelled."""

@@ -18,6 +18,7 @@ from gossip.drain.health_query import (
 from lb.certificates.selection import Certificate, CertificateSet
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import (
+    BackendView,
     Check,
     CheckState,
     Responses,
@@ -72,7 +73,12 @@ class Site:
                 replace(row, responses=each.total, errors=each.errors)
                 for row, each in zip(self.servers, self._counts, strict=True)
             ]
-            view = WorkerView(WorkerIdentity(1, 1), self.now, servers_of(api=rows), {"api": self._total})
+            view = WorkerView(
+                WorkerIdentity(1, 1),
+                self.now,
+                servers_of(api=rows),
+                {"api": BackendView(self._total.total, self._total.errors)},
+            )
             self._rates.observe(view)
             backends = self._judge.health(["api"], view, self.in_maintenance, self.now)
             self.events += [event.kind for event in self._outages.observe(backends, self.now)]
