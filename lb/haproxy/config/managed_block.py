@@ -5,7 +5,7 @@ The markers count as part of the block. All other lines are user lines and are p
 removing the managed blocks restores the original file.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import accumulate
 
@@ -15,8 +15,6 @@ from lb.haproxy.config.parser import (
     DIGEST_LINES,
     SECTIONS,
     WHITESPACE,
-    abridged,
-    split_runs,
     split_words,
     unquoted,
 )
@@ -30,7 +28,7 @@ STATE_KEYWORDS = ("load-server-state-from-file", "server-state-file-name")
 
 def has_managed_block(content: bytes) -> bool:
     """Return whether `content` contains a managed block."""
-    return BEGIN.encode() in content and any(_is_marker(BEGIN, line) for line in BytesIO(abridged(content)))
+    return BEGIN.encode() in content and any(_is_marker(BEGIN, line) for line in BytesIO(content))
 
 
 def remove_managed_blocks(content: bytes) -> bytes:
@@ -39,7 +37,7 @@ def remove_managed_blocks(content: bytes) -> bytes:
     Raises:
         ConfigError: a begin or end marker is missing, so managed lines cannot be told from user lines.
     """
-    return b"".join(text for text, is_managed in _classify(_lines_and_runs(content)) if not is_managed)
+    return b"".join(text for text, is_managed in _classify_lines(content) if not is_managed)
 
 
 def blank_managed_lines(content: bytes) -> bytes:
@@ -80,8 +78,8 @@ def extract_managed_lines(content: bytes) -> bytes:
         ConfigError: a begin or end marker is missing.
     """
     kept: list[str] = []
-    for text, is_managed in _classify(_lines_and_runs(content)):
-        words = _words(text[: text.find(b"\n") + 1] or text)
+    for text, is_managed in _classify_lines(content):
+        words = _words(text)
         if words and words[0] in SECTIONS:
             kept.append(
                 " ".join(
@@ -156,19 +154,8 @@ def _needs_gossip_lb(line: bytes) -> bool:
 
 def _classify_lines(content: bytes) -> Iterator[tuple[bytes, bool]]:
     """Yield each line together with whether it belongs to a managed block."""
-    return _classify(BytesIO(content))
-
-
-def _lines_and_runs(content: bytes) -> Iterator[bytes]:
-    """Yield each run of ``server`` lines as a whole, and each other line by itself."""
-    for index, piece in enumerate(split_runs(content)):
-        yield from (piece,) if index % 2 else BytesIO(piece)
-
-
-def _classify(texts: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
-    """Yield each line or run together with whether it belongs to a managed block."""
-    begin_line, number = 0, 1
-    for text in texts:
+    begin_line = 0
+    for number, text in enumerate(BytesIO(content), 1):
         if _is_marker(BEGIN, text):
             if begin_line:
                 break
@@ -178,7 +165,6 @@ def _classify(texts: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
             if not begin_line:
                 raise ConfigError(f"line {number}: '{END}' has no beginning: remove it")
             begin_line = 0
-        number += text.count(b"\n")
     if begin_line:
         raise ConfigError(
             f"line {begin_line}: '{BEGIN}' has no end: write '{END}' below the lines of gossip-lb"

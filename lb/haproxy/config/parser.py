@@ -1,4 +1,4 @@
-"""Parses the text of haproxy.cfg: sections, servers, weights and gossip-lb's digest. No I/O.
+"""Parses the text of haproxy.cfg: sections, servers and gossip-lb's digest. No I/O.
 
 This is the project's only parser for the format, which section 2.1 of HAProxy's configuration manual defines.
 A section starts with a keyword. Each line is split into words at whitespace that is neither quoted nor
@@ -8,14 +8,10 @@ are not UTF-8 become U+FFFD.
 The digest is the SHA-256 of the whole file, computed with the digest fields set to `BLANK_DIGEST`. A
 ``setenv`` line stores it in the file. That line shows whether the file was edited after gossip-lb wrote it,
 and lets a running worker report which file it loaded.
-
-Nearly all lines of a large file are in *runs*: consecutive, indented ``server`` lines. `split_runs` finds
-them without parsing them, so that work on the other lines does not grow with the number of servers.
 """
 
 import re
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from hashlib import sha256
 from ipaddress import ip_address
 
@@ -79,7 +75,6 @@ WHITESPACE = " \t\r\v\f"
 """The characters that HAProxy treats as whitespace. Python's definition includes more characters."""
 _WORD = re.compile(r"""(?:\\.|'[^']*'|"(?:\\.|[^"\\])*"|[^\s#\\'"])+|#.*|\S""", re.ASCII)
 _NOT_PLAIN = re.compile(r"""[^\t -~]|[#\\'"]""")
-_RUN = re.compile(rb"^((?:[ \t]+server[ \t]+[A-Za-z0-9_.:-]+[ \t]+[^\s#].*\n)+)", re.MULTILINE)
 _OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 _IPV4 = re.compile(rf"{_OCTET}\.{_OCTET}\.{_OCTET}\.{_OCTET}")
 _QUOTING = re.compile(r"""'([^']*)'|\\(.)|["']""")
@@ -152,23 +147,6 @@ def unquoted(word: str) -> str:
     return _QUOTING.sub(lambda found: found[1] or found[2] or "", word)
 
 
-@lru_cache(maxsize=4)  # the desired file before and after it gets its digest, and its managed lines
-def split_runs(content: bytes) -> tuple[bytes, ...]:
-    """Split `content` into pieces of whole lines. The pieces at the odd positions are the runs."""
-    return tuple(_RUN.split(content))
-
-
-def abridged(content: bytes, *keywords: bytes) -> bytes:
-    """Return `content` with each run reduced to its first line, unless it may contain one of `keywords`."""
-    signs = (*keywords, b'"', b"'", b"\\") if keywords else ()  # quotes and escapes can hide a keyword
-    pieces = list(split_runs(content))
-    pieces[1::2] = [
-        run if any(sign in run for sign in signs) else run[: run.index(b"\n") + 1] for run in pieces[1::2]
-    ]
-    return b"".join(pieces)
-
-
-@lru_cache(maxsize=2)  # each update parses the current and the next configuration several times
 def sections(content: bytes, file: str = "") -> tuple[Section, ...]:
     """Return the sections of a file, in order."""
     return tuple(_sections(content, file))
@@ -226,20 +204,6 @@ def server_address(backend: str, words: Sequence[str]) -> ServerAddress:
     return ServerAddress(ServerName(backend, unquoted(words[1])), *_split_address(unquoted(words[2])))
 
 
-def weights(content: bytes) -> dict[ServerName, int]:
-    """Return the `server_weight` of each ``server`` line."""
-    return {
-        ServerName(section.name, unquoted(words[1])): server_weight(words[3:])
-        for section, words in _server_lines(sections(content))
-    }
-
-
-def server_weight(options: Sequence[str]) -> int:
-    """Return the weight among a server's `options`, or `DEFAULT_WEIGHT` if it is missing or not a number."""
-    text = server_options(options).get("weight", "")
-    return int(text) if text.isdecimal() and len(text) <= 3 else DEFAULT_WEIGHT
-
-
 def server_options(words: Sequence[str]) -> dict[str, str]:
     """Return a server's options and their values. An option that takes no value maps to "".
 
@@ -267,12 +231,9 @@ def file_digest(content: bytes) -> str:
 
 
 def _fill(field: re.Pattern[bytes], digest: str, content: bytes) -> bytes:
-    pieces = list(split_runs(content))
-    pieces[::2] = [field.sub(rb"\g<1>" + digest.encode(), piece) for piece in pieces[::2]]
-    return b"".join(pieces)
+    return field.sub(rb"\g<1>" + digest.encode(), content)
 
 
-@lru_cache(maxsize=8)  # each update compares the digests of the recent configurations several times
 def find_digest(content: bytes) -> tuple[str, str | None]:
     """Return the variable that holds the digest of `content`, and the value that `content` gives it."""
     if MANAGED_BLOCK_DIGEST_VARIABLE.encode() in content and (found := _MARKS_DIGEST.search(content)):
@@ -293,7 +254,7 @@ def digest_variable(content: bytes) -> str:
 
 def count_digests(content: bytes) -> int:
     """Return how many lines set `DIGEST_VARIABLE`. A generated file needs exactly one to be verifiable."""
-    return len(_LB_DIGEST.findall(abridged(content)))
+    return len(_LB_DIGEST.findall(content))
 
 
 def is_unedited_generated(content: bytes) -> bool:

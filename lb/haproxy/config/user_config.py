@@ -20,8 +20,7 @@ from lb.haproxy.config.parser import (
     Section,
     sections,
 )
-from lb.haproxy.config.proxy import Proxy as Proxy  # noqa: PLC0414
-from lb.haproxy.config.proxy import proxies_of
+from lb.haproxy.config.proxy import Proxy, proxies_of
 
 _BEFORE_RULES = ("http-request", "redirect", "use_backend", "use-server")
 """Managed rules are inserted above the first line with one of these keywords.

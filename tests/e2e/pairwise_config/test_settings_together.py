@@ -15,7 +15,6 @@ import pytest
 from tests.e2e.pairwise_config.__main__ import SANDBOX, start
 from tests.e2e.pairwise_config.program import command_for, filled, write_files
 from tests.e2e.pairwise_config.rows import Combinations
-from tests.support.netns import unavailable_reason
 
 SEED, ROWS = 1, 12
 """The rows of this seed that run by default cover 90% of all pairs."""
@@ -23,7 +22,8 @@ JOBS = 2 * (os.cpu_count() or 1)  # a row spends half of its time waiting
 SEEDS = os.environ.get("TOGETHER_SEEDS", "2,3").split(",")
 
 pytestmark = [
-    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
+    pytest.mark.needs("netns"),
+    pytest.mark.system,
     pytest.mark.serf,
     pytest.mark.haproxy,
     pytest.mark.timeout(1800),

@@ -15,7 +15,7 @@ import msgspec
 from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, settings_of
 from lb.config import LbConfig
-from lb.config_loader import _RENDER_ONLY
+from lb.config_loader import RENDER_ONLY
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.render.values import BALANCE, is_duration
 
@@ -60,6 +60,9 @@ TYPICAL: Mapping[str, Values] = {
     "lb.stats_bind": ("", "127.0.0.1:8405"),
     "lb.stats_auth": ("me:secret",),
     "lb.health_check": ("GET /", "/"),
+    "lb.health_check_interval": ("200ms",),
+    "lb.error_page_503": ("{dir}/plain.cfg",),  # any text is a page
+    "lb.proxy_protocol_from": (("192.0.2.0/24",),),
     "lb.trusted_proxies": (("10.99.0.0/16",),),
     "lb.max_unavailable": ("1", "50%"),
     "lb.master_socket": ("{dir}/m",),
@@ -118,7 +121,7 @@ def all_values() -> dict[str, Values]:
     }
     defaults: Mapping[str, object] = msgspec.to_builtins(RenderConfig())
     for field, default in defaults.items():
-        if field not in _RENDER_ONLY:
+        if field not in (*RENDER_ONLY, "written_keys"):
             found[f"haproxy.{field}"] = TYPICAL.get(f"haproxy.{field}") or _values_beside(field, default)
     if unknown := [*TYPICAL.keys() - found.keys(), *tables - TABLES]:
         raise LookupError(

@@ -2,7 +2,6 @@
 
 import os
 import socket
-import subprocess
 import time
 
 import pytest
@@ -176,12 +175,11 @@ def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.Captu
     assert "hung host" not in "".join(lines)
 
 
+@pytest.mark.needs("netns", "net_admin")
 def test_haproxy_in_another_network_namespace_is_reported(
     site: HAProxySite, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     elsewhere = ("unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
-    if subprocess.run([*elsewhere, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("THIS USER MAY NOT MAKE A NETWORK NAMESPACE: run as root")
     site.config.write_bytes(site.content({}))
     site.haproxy.reset_state_file()
 

@@ -2,24 +2,29 @@
 
 import pytest
 
-from lb.haproxy.config.check_settings import CheckSettings, check_settings
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.config.proxy import CheckRequest
 
 ABORTS = "on-marked-down shutdown-sessions"
+
+
+def check_settings(content: bytes) -> dict[str, tuple[float, bool]]:
+    return {name: (p.check_interval, p.aborts_requests) for name, p in parse_config(content).proxies.items()}
 
 
 @pytest.mark.parametrize(
     ("defaults", "backend", "expected"),
     [
-        ("", "server a :1 check", CheckSettings(2.0)),
-        ("default-server inter 500ms", "server a :1 check", CheckSettings(0.5)),
-        ("default-server inter 5s", "default-server inter 300\nserver a :1 check", CheckSettings(0.3)),
-        ("", "server a :1 check inter 1s\nserver b :2 check inter 1m", CheckSettings(60.0)),
-        ("default-server inter 5s", "server own :1 check inter 100\nserver a :2 check", CheckSettings(5.0)),
-        ("", "server a :1 check\ndefault-server inter 100\nserver b :2 check", CheckSettings(2.0)),
-        ("default-server inter 5s\ndefaults", "server a :1 check", CheckSettings(2.0)),
-        ("", "server a :1 check inter soon # inter 9s", CheckSettings(2.0)),
-        (f"default-server {ABORTS}", "server a :1 check", CheckSettings(2.0, aborts_requests=True)),
-        ("", f"server a :1 check {ABORTS}", CheckSettings(2.0, aborts_requests=True)),
+        ("", "server a :1 check", (2.0, False)),
+        ("default-server inter 500ms", "server a :1 check", (0.5, False)),
+        ("default-server inter 5s", "default-server inter 300\nserver a :1 check", (0.3, False)),
+        ("", "server a :1 check inter 1s\nserver b :2 check inter 1m", (60.0, False)),
+        ("default-server inter 5s", "server own :1 check inter 100\nserver a :2 check", (5.0, False)),
+        ("", "server a :1 check\ndefault-server inter 100\nserver b :2 check", (2.0, False)),
+        ("default-server inter 5s\ndefaults", "server a :1 check", (2.0, False)),
+        ("", "server a :1 check inter soon # inter 9s", (2.0, False)),
+        (f"default-server {ABORTS}", "server a :1 check", (2.0, True)),
+        ("", f"server a :1 check {ABORTS}", (2.0, True)),
     ],
 )
 def test_a_backend_has_the_most_cautious_settings_of_its_servers(defaults, backend, expected):
@@ -29,4 +34,29 @@ def test_a_backend_has_the_most_cautious_settings_of_its_servers(defaults, backe
 def test_a_backend_inherits_from_the_defaults_section_that_it_names():
     slow, quick = "defaults slow\ndefault-server inter 9s\n", "defaults quick\ndefault-server inter 1s\n"
     content = f"{slow}{quick}backend web from slow\nserver a :1 check\nbackend api\nserver a :1 check\n"
-    assert check_settings(content.encode()) == {"web": CheckSettings(9.0), "api": CheckSettings(1.0)}
+    assert check_settings(content.encode()) == {"web": (9.0, False), "api": (1.0, False)}
+
+
+@pytest.mark.parametrize(
+    ("defaults", "backend", "expected"),
+    [
+        ("", "", None),
+        ("option httpchk /a", "no option httpchk", None),
+        ("", "option httpchk", CheckRequest("OPTIONS", "/")),
+        ("option httpchk /a", "", CheckRequest("OPTIONS", "/a")),
+        ("", "option httpchk GET /a HTTP/1.1 a.example", CheckRequest("GET", "/a", (("Host", "a.example"),))),
+        (
+            "option httpchk\nhttp-check send meth GET uri /b hdr A 'b c'",
+            "",
+            CheckRequest("GET", "/b", (("A", "b c"),)),
+        ),
+        (
+            "http-check send uri /b",
+            "option httpchk HEAD /a\nhttp-check expect status 200",
+            CheckRequest("HEAD", "/a"),
+        ),
+    ],
+)
+def test_the_request_of_a_health_check_is_read_from_any_notation(defaults, backend, expected):
+    proxy = parse_config(f"defaults\n{defaults}\nbackend web\n{backend}\n".encode()).proxies["web"]
+    assert proxy.check_request == expected

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import (
     BLANK_DIGEST,
     configured_servers,
@@ -11,7 +12,6 @@ from lb.haproxy.config.parser import (
     sections,
     set_digest,
     split_words,
-    weights,
 )
 from tests.integration.lb.haproxy.addresses import server_address
 
@@ -88,7 +88,7 @@ def test_weights_are_read_from_server_lines() -> None:
         ),
     )
     text = "backend web\n" + "".join(f" server {line}\n" for line in lines)
-    found = {name.server: weight for name, weight in weights(text.encode()).items()}
+    found = {name.server: line.weight for name, line in parse_config(text.encode()).servers.items()}
     assert found == {"a": 7, "b": 100, "c": 100, "d": 100, "weight": 8, "e": 9, "f": 100}
 
 

@@ -37,7 +37,10 @@ TEMPLATES = {
 }
 
 
-@pytest.fixture(scope="module", params=TEMPLATES)
+@pytest.fixture(
+    scope="module",
+    params=["built-in", *(pytest.param(name, marks=pytest.mark.system) for name in list(TEMPLATES)[1:])],
+)
 def haproxy(request, tmp_path_factory):
     """Yield the template's name and HAProxy's port."""
     with serving(TABLE, request.param, tmp_path_factory.mktemp("routes")) as port:
