@@ -30,7 +30,6 @@ async def serf_agent(name, host, *options):
         f"-node={name}",
         f"-bind={host}:7946",
         f"-rpc-addr={rpc}",
-        "-profile=local",
         *options,
     ]
     async with trio.open_nursery() as nursery:

@@ -165,14 +165,17 @@ async def test_a_join_and_a_user_event_reach_the_script(tmp_path):
     assert user == f"v2\nSERF_EVENT=user\n{variables}SERF_USER_EVENT=deploy\nSERF_USER_LTIME=1\n"
 
 
-async def test_a_stuck_script_delays_no_other_handler_and_stops_at_its_limit(tmp_path, caplog):
+async def test_a_stuck_script_delays_no_other_handler_and_stops_at_its_limit(tmp_path, caplog, mock_clock):
+    mock_clock.rate = 1
     shown, stuck = tmp_path / "shown", tmp_path / "stuck"
     handlers = (f"user=echo $$ >> {stuck}; exec sleep 1000", f"user={SHOW.format(shown)}")
-    settings = {"event_handlers": handlers, "event_handler_timeout": 1.0}
+    settings = {"event_handlers": handlers, "event_handler_timeout": 600}
     async with running("a", "127.0.31.3", **settings) as a:
         for _ in range(2):
             a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
         await eventually(lambda: len(recorded_runs(shown)) == 2, "the other handler")
+        await eventually(lambda: stuck.exists() and stuck.read_text(), "the stuck handler")
+        mock_clock.jump(600)
         await eventually(lambda: len(stuck.read_text().split()) == 2, "the next event of the stuck handler")
     started = [int(pid) for pid in stuck.read_text().split()]
     await eventually(lambda: not any(map(is_alive, started)), "the scripts to end")
