@@ -35,7 +35,7 @@ from msgspec.structs import replace
 from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
-from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import has_same_user_lines
@@ -74,13 +74,12 @@ OnApplied = Callable[[ParsedConfig, str, bool], Awaitable[int]]
 """Receives the configuration that HAProxy runs, the reason, and whether it is new. Returns its history ID."""
 
 
-class DesiredConfig:
+class DesiredConfig(Struct, frozen=True):
     """The haproxy.cfg that HAProxy should run, and why it has changed."""
 
-    def __init__(self, config: ParsedConfig | bytes, reason: str, settled_in: float = 0.0) -> None:
-        self.config = parse_config(config) if isinstance(config, bytes) else config
-        self.reason = reason
-        self.settled_in = settled_in  # seconds from the oldest membership change to the decision
+    config: ParsedConfig
+    reason: str
+    settled_in: float = 0.0  # seconds from the oldest membership change to the decision
 
     @property
     def content(self) -> bytes:

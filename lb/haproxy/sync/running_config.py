@@ -167,10 +167,6 @@ class RunningConfig:
         """Record that the servers of `worker` are in an unknown state until HAProxy is reloaded."""
         self._broken = worker
 
-    async def last_good(self) -> bytes | None:
-        """Return the text of `read_good`."""
-        return await trio.to_thread.run_sync(self._file.read_good)
-
     async def read_good(self) -> ParsedConfig | None:
         """Return the stored configuration that a worker was last seen to run, even by a previous run."""
         content = await trio.to_thread.run_sync(self._file.read_good)

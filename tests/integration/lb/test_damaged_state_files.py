@@ -9,7 +9,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.managed_block import BEGIN, END, extract_managed_lines, unmark_blocks
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers, weights
+from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers
 from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
@@ -85,4 +85,4 @@ backend "web"
         server_address("b-1", "fd00::1", 80),
         server_address("c", None, 80),
     )
-    assert weights(content)[server_address("a", None, 0).name] == 7
+    assert parse_config(content).servers[server_address("a", None, 0).name].weight == 7

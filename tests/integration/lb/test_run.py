@@ -73,7 +73,7 @@ async def test_hostile_members_never_reach_the_file_and_are_logged_once(
 ) -> None:
     async with balancing(site) as scene:
         await scene.join("x;shutdown frontend http", role="backend", port="1")
-        await scene.join("x\nlisten evil", role="backend", port="2")
+        await scene.join("x#listen evil", role="backend", port="2")
         await scene.join("good", role="backend", port="3\n bind *:1")
         await eventually_async(lambda: len(scene.servers()) == 2)
         text = site.config.read_text()
@@ -434,6 +434,7 @@ async def test_haproxy_goes_on_serving_after_a_leave_until_it_is_told_to_stop(
 
 
 @pytest.mark.trio
+@pytest.mark.system
 async def test_reload_signal_applies_the_template_and_names_what_needs_a_restart(site: HAProxySite) -> None:
     config, template = site.directory / "lb.toml", site.directory / "t.j2"
     template.write_text(default_template())
@@ -544,7 +545,7 @@ async def test_a_template_that_fails_with_servers_does_not_replace_one_that_work
     template.write_text(default_template())
     config = lb_config(site, template=str(template))
     async with balancing(site, template=str(template)) as scene:
-        for mistake in (("server.address", "server.adress"), (" check{%", " check fall 0{%")):
+        for mistake in (("server.address", "server.adress"), ("}} check\n", "}} check fall 0\n")):
             template.write_text(default_template().replace(*mistake))
             with pytest.raises(ConfigError, match="template"):
                 await trio.to_thread.run_sync(scene.balancer.prepare_reload, config)

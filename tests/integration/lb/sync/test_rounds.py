@@ -478,7 +478,8 @@ class Failure:
         patch.setattr(os, "fsync", sync_or_fail)
 
 
-@pytest.mark.parametrize("is_user_managed", [pytest.param(False, marks=pytest.mark.system), True])
+@pytest.mark.system
+@pytest.mark.parametrize("is_user_managed", [False, True])
 async def test_failure_at_any_step_leaves_a_whole_file_and_the_next_rounds_recover(
     site, is_user_managed
 ) -> None:
