@@ -110,11 +110,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test whose needs the machine does not meet."""
     for need in sorted(_needs(item)):
-        if not (reason := abilities.missing(need)):
-            continue
-        if item.config.getoption("--require-programs") and need not in abilities.KERNEL_ABILITIES:
-            pytest.fail(reason, pytrace=False)
-        pytest.skip(reason)
+        abilities.require(need, item.config)
 
 
 def _needs(item: pytest.Item) -> set[str]:

@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable
 from functools import cache
 
+import pytest
+
 from tests.support.paths import ROOT
 
 NOBODY = 65534
@@ -76,3 +78,12 @@ def missing(need: str) -> str:
         return "" if shutil.which(need) else f"needs the program {need}"
     probe, description = ABILITIES[need]
     return "" if probe() else f"needs {description}"
+
+
+def require(need: str, config: pytest.Config) -> None:
+    """Skip the current test unless the machine meets `need`. With ``--require-programs``, fail instead."""
+    if not (reason := missing(need)):
+        return
+    if config.getoption("--require-programs") and need not in KERNEL_ABILITIES:
+        pytest.fail(reason, pytrace=False)
+    pytest.skip(reason)

@@ -15,6 +15,7 @@ from gossip.serf.members import MemberStatus
 from lb.demo.web import WebServer
 from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.api.master import Processes
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
@@ -83,7 +84,7 @@ class HAProxySite:
         supervisor = self.supervisor()
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
-            await self.haproxy.confirm(content, trio.current_time() + 20)
+            await self.haproxy.confirm(parse_config(content), trio.current_time() + 20)
             # the master socket opens after the worker's socket
             await eventually_async(self.haproxy.processes)
             try:
