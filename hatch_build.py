@@ -14,9 +14,9 @@ class VersionHook(BuildHookInterface):
         """Add the file, and say so if the version cannot tell which build is newer."""
         module = runpy.run_path(str(Path(self.root) / "gossip" / "version.py"))
         built = self.metadata.version
-        if built.startswith(f"{module['RELEASE']}.0+"):
+        if built.startswith(f"{module['RELEASE']}+0."):
             self.app.display_warning(
-                f"This build is called {built}, which is older than every numbered one: counting the commits "
+                f"This build is called {built}, which sorts before all numbered builds: counting the commits "
                 "takes git and a whole clone (git fetch --unshallow)."
             )
         if version == "editable":

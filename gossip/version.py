@@ -1,6 +1,7 @@
-"""The version of this build, such as ``0.1.874+gd23dfb9``.
+"""The version of this build: the release, such as ``0.2.0``, and the build, as in ``0.2.0+1400.gd23dfb9``.
 
-The version contains the number of commits, so it increases with every commit. It ends with the commit's hash.
+A build from a Git repository adds the number of commits and the commit's hash. For pip and for dpkg, it sorts
+after the release's source archive, and after every earlier commit.
 """
 
 from __future__ import annotations
@@ -10,12 +11,11 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-RELEASE = "0.1"
+RELEASE = "0.2.0"
 VERSION_FILE = "version.txt"
 """The file next to this module that stores the version in packages and images, which have no Git repository.
 """
 SHOWN_DIGITS = 7
-WITHOUT_REPOSITORY = f"{RELEASE}.0+source"
 
 
 def __getattr__(name: str) -> str:
@@ -27,7 +27,7 @@ def __getattr__(name: str) -> str:
 def build() -> str:
     """Return the version of this build.
 
-    If the commits cannot be counted, the count is 0, so that the version sorts before all others.
+    If the commits cannot be counted, the count is 0, so that the version sorts before all counted builds.
     """
     from pathlib import Path  # imported late: every program loads this module, but few need the version
 
@@ -39,7 +39,7 @@ def build() -> str:
 def version_of(git: Path) -> str:
     """Return the version of the commit that is checked out in the Git directory `git`."""
     commit = commit_of(git)
-    return f"{RELEASE}.{_count_commits(git)}+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
+    return f"{RELEASE}+{_count_commits(git)}.g{commit[:SHOWN_DIGITS]}" if commit else RELEASE
 
 
 def commit_of(git: Path) -> str:

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 from packaging.version import Version
 
-from gossip.version import VERSION_FILE, build, commit_of, version_of
+from gossip.version import RELEASE, VERSION_FILE, build, commit_of, version_of
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.needs("git", "dpkg")
@@ -45,11 +45,11 @@ def test_a_linked_work_tree_has_its_own_commit(repository):
 
 
 def test_every_commit_has_a_higher_version_for_pip_and_for_dpkg(repository):
-    seen = ["0.1.0", version_of(repository / ".git")]  # earlier builds were all called 0.1.0
+    seen = ["0.1.1223+g2a400aa", RELEASE, version_of(repository / ".git")]
     for _ in range(9):
         git(repository, "commit", "-q", "--allow-empty", "-m", "next")
         seen.append(version_of(repository / ".git"))
-    assert seen[-1].startswith("0.1.10+g")
+    assert seen[-1].startswith(f"{RELEASE}+10.g")
     for older, newer in pairwise(seen):
         assert Version(older) < Version(newer)
         subprocess.run(["dpkg", "--compare-versions", older, "lt", newer], check=True)
@@ -59,17 +59,17 @@ def test_shallow_clone_reports_its_commit_without_a_build_number(repository):
     git(repository, "commit", "-q", "--allow-empty", "-m", "second")
     git(repository.parent, "clone", "-q", "--depth=1", repository.as_uri(), "shallow")
     commit = git(repository, "rev-parse", "HEAD")
-    assert version_of(repository.parent / "shallow" / ".git") == f"0.1.0+g{commit[:7]}"
+    assert version_of(repository.parent / "shallow" / ".git") == f"{RELEASE}+0.g{commit[:7]}"
 
 
 def test_machine_without_git_reports_the_commit_without_a_build_number(repository, monkeypatch):
     commit = git(repository, "rev-parse", "HEAD")
     monkeypatch.setenv("PATH", str(repository))
-    assert version_of(repository / ".git") == f"0.1.0+g{commit[:7]}"
+    assert version_of(repository / ".git") == f"{RELEASE}+0.g{commit[:7]}"
 
 
-def test_version_without_a_repository_says_so(tmp_path):
-    assert version_of(tmp_path / ".git") == "0.1.0+source"
+def test_source_archive_reports_the_release(tmp_path):
+    assert version_of(tmp_path / ".git") == RELEASE
 
 
 @pytest.mark.system

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.version import RELEASE
 from tests.support.readme import README, blocks_of
 from tests.support.waiting import accepts_connections
 
@@ -72,7 +73,7 @@ def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
         if done.returncode and any(word in done.stderr for word in INDEX_IS_AWAY):
             pytest.skip("NO PACKAGE INDEX: pip cannot fetch what the wheel needs")
         assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith("0.1.0+source\n")
+    assert done.stdout.startswith(f"{RELEASE}\n")
 
 
 def test_every_make_target_in_the_readme_exists() -> None:

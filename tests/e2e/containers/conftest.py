@@ -12,10 +12,11 @@ import pytest
 from tests.e2e.containers.build import PREFIX, build_site
 from tests.e2e.containers.engine import ROOT, ComposeSite, Images, Standalone, internal_network, run
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.abilities import require
 from tests.support.waiting import eventually
 
 _counter = itertools.count()
-NEWER = "0.1.99999+gnewer"
+NEWER = "99.0+gnewer"
 
 
 @pytest.fixture(scope="session")
@@ -86,10 +87,9 @@ def repack(package: Path, version: str, folder: Path) -> None:
 
 
 @pytest.fixture(scope="session")
-def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with both packages, and a copy of both with a higher version."""
-    if not shutil.which("micromamba"):
-        pytest.skip("micromamba IS NOT INSTALLED, which fetches the interpreter of the packages")
+    require("micromamba", request.config)
     folder = tmp_path_factory.mktemp("packages")
     run(["make", "-s", "package"], timeout=600)
     version = run([".venv/bin/gossip", "--version"]).splitlines()[0]

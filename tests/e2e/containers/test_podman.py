@@ -62,7 +62,7 @@ class Host:
 def host() -> Iterator[Host]:
     program = find_podman()
     if os.geteuid() != 0 or program is None:
-        pytest.skip("podman IS NOT INSTALLED, or the tests do not run as root: make peers")
+        pytest.skip("podman IS NOT INSTALLED, or the tests do not run as root: make system-peers")
     # Do not use tmp_path, because the socket paths would be too long.
     with (
         tempfile.TemporaryDirectory() as folder,

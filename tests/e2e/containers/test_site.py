@@ -6,7 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from gossip.version import RELEASE, SHOWN_DIGITS, WITHOUT_REPOSITORY, commit_of
+from gossip.version import RELEASE, SHOWN_DIGITS, commit_of
 from tests.e2e.containers.engine import ROOT, ComposeSite
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import get, is_served_by, names
@@ -46,7 +46,7 @@ def test_both_status_pages_need_the_same_password(site: ComposeSite, port: int) 
 def test_version_in_a_container_names_the_commit(site: ComposeSite) -> None:
     # An image build knows the commit but not the number of commits. In a linked work tree it knows neither.
     commit = commit_of(ROOT / ".git") if (ROOT / ".git").is_dir() else ""
-    shown = f"{RELEASE}.0+g{commit[:SHOWN_DIGITS]}" if commit else WITHOUT_REPOSITORY
+    shown = f"{RELEASE}+0.g{commit[:SHOWN_DIGITS]}" if commit else RELEASE
     for container in (site.container("haproxy"), *site.containers("web")):
         assert container.execute("gossip", "--version").splitlines()[0] == shown
 
