@@ -34,7 +34,7 @@ class BackendHealth(Struct, frozen=True):
 
     Attributes:
         recent: the responses that clients have received recently. None for a TCP service.
-        failing: the servers at which a clear share of the recent requests has failed, most errors first.
+        failing: the servers at which a clear share of the recent requests has failed, sorted by name.
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
     """
@@ -127,7 +127,7 @@ class BackendJudge:
         self, name: str, servers: Servers, now: float, *, is_http: bool, is_in_maintenance: bool
     ) -> BackendHealth:
         recent = self._recent(name, servers, now)
-        failing = self._failing(servers, now) if recent.errors >= MIN_ERRORS else {}
+        failing = self._failing(servers, now) if recent.errors >= MIN_ERRORS else set()
         states = Counter(server.traffic for server in servers.values())
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
         serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
@@ -138,10 +138,10 @@ class BackendJudge:
             drained=drained,
             down=down,
             serving=len(serving),
-            working=len(serving.keys() - failing.keys()),
+            working=len(serving.keys() - failing),
             slow=sum(server.check.has_timed_out for server in serving.values()),
             recent=recent if is_http else None,
-            failing=tuple(each.server for each in sorted(failing, key=lambda each: -failing[each].errors)),
+            failing=tuple(sorted(each.server for each in failing)),
             is_on_backup=states[Traffic.BACKUP] > 0,
             is_in_maintenance=is_in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
@@ -153,10 +153,10 @@ class BackendJudge:
             return sum((self._rates.recent(name, now) for name in servers), Responses())
         return self._rates.recent(backend, now)
 
-    def _failing(self, servers: Servers, now: float) -> dict[ServerName, Responses]:
+    def _failing(self, servers: Servers, now: float) -> set[ServerName]:
         # The totals are much cheaper to read, and rule out most servers of a large backend.
         suspects = (name for name in servers if self._rates.total(name).errors >= MIN_ERRORS)
-        return {name: recent for name in suspects if is_failing(recent := self._rates.recent(name, now))}
+        return {name for name in suspects if is_failing(self._rates.recent(name, now))}
 
 
 def shares(servers: Servers) -> dict[ServerName, float]:

@@ -31,7 +31,7 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
             [*OURS, "deploy", "--release=v42", "--up-timeout=1s", "--", "sh", "-c", FAILS_ON_REQUEST],
             "deploy.log",
         )
-        eventually((host.folder / "started").exists, TIMEOUT, "the command")
+        eventually((host.folder / "started").exists, TIMEOUT, (host.folder / "deploy.log").read_text)
         assert undrain() == "a deploy is running on its host, and puts it back when it has finished"
         host.signal_application(signal.SIGKILL)
         (host.folder / "fail").touch()

@@ -56,3 +56,24 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
         assert metric(balancer, 'gossip_lb_backend_healthy_servers{backend="web"}') == 0
         events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
         assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
+
+
+def test_maintenance_page_is_no_error_and_a_tcp_service_has_no_error_rate(tmp_path, capsys):
+    settings = '[lb.backend.web]\nmaintenance = true\n[lb.backend.redis]\ntcp_listen = ["{address}:6379"]\n'
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer(settings, {"backend": ["web", "redis"]})
+        operator = CliRunner(balancer.config, capsys)
+        site.add_host(flags={"service": "redis=8000"}, application=STATIC)
+        eventually(
+            lambda: operator.status()["headline"] == "web: in maintenance, no servers",
+            TIMEOUT,
+            balancer.status,
+        )
+        with site.load(REQUESTS) as load:
+            load.wait_for(10)
+        assert load.problems.keys() == {"503"}
+        text = operator.run_command("status")
+        assert text.startswith("WARNING: web: in maintenance, no servers\n")
+        assert "backend redis: 1 of 1 server healthy\n  TCP service" in text
+        assert metric(balancer, 'gossip_lb_backend_maintenance{backend="web"}') == 1
+        assert metric(balancer, 'gossip_lb_backend_failing{backend="web"}') == 0
