@@ -1,8 +1,9 @@
 """Chooses which of an agent's own messages go directly to the load balancers, ahead of gossip.
 
-Gossip needs a few ticks of 200 ms to reach a given member. A load balancer should not wait that long, so the
-agent also sends it a copy of each change of its own, and of each query that is addressed to it. The copies
-are Serf's ordinary messages. They are not acknowledged: if a copy is lost, gossip delivers the original.
+In a busy cluster, such as during a rollout, gossip waits for ticks of 200 ms (see `gossip.swim.fast_gossip`).
+A load balancer should not wait that long, so the agent also sends it a copy of each change of its own, and of
+each query that is addressed to it. The copies are Serf's ordinary messages. They are not acknowledged: if a
+copy is lost, gossip delivers the original.
 
 An agent speaks only for itself here. A suspicion or a failure of another member still travels by gossip.
 """

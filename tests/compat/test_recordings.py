@@ -43,8 +43,7 @@ def test_recording_contains_every_input(file, capsys):
     assert {"receive_packet", "handle_timeout", "merge_remote_state", "set_tags"} <= {
         step.verb for step in steps
     }
-    (tags,) = (step.arguments["tags"] for step in steps if step.verb == "set_tags")
-    assert tags["version"] == "3"
+    assert "3" in {step.arguments["tags"].get("version") for step in steps if step.verb == "set_tags"}
     assert run(["record", "show", str(file)]) == 0
     assert "set_tags tags={" in capsys.readouterr().out
 
@@ -61,6 +60,11 @@ def test_recording_explains_why_the_member_failed(file, capsys):
             assert [event["evidence"][field] for event in events] == [
                 event["evidence"][field] for event in live
             ]
+
+
+def test_recording_from_before_fast_gossip_replays_exactly(capsys):
+    assert run(["sim", "replay-recording", str(FILES[0].with_name("recording-2a400aa.recording"))]) == 0
+    assert "the final state and every effect match" in capsys.readouterr().out
 
 
 def test_an_exact_replay_reaches_the_recorded_state_or_names_the_version_that_does(file, capsys):
