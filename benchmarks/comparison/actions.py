@@ -282,12 +282,15 @@ def _kill_and_detect(cluster: Cluster, count: int, *firewall_command: str) -> fl
 
 @contextmanager
 def _removed(cluster: Cluster, count: int) -> Iterator[list[Agent]]:
-    """Fill the cluster up to its size, and take out its newest `count` agents. They are killed afterwards."""
+    """Fill the cluster up to its size, and take out `count` agents. They are killed afterwards.
+
+    These are the oldest agents apart from the seed, so that none is still busy with its own join.
+    """
     if cluster.size - count < MIN_AGENTS:
         raise TrialFailedError(f"cannot remove {count} of {cluster.size} agents: {MIN_AGENTS} must remain")
     while len(cluster.agents) < cluster.size:
         list(join(cluster))
-    removed = [cluster.agents.pop() for _ in range(count)]
+    removed = [cluster.agents.pop(1) for _ in range(count)]
     try:
         yield removed
     finally:

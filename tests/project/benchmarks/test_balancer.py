@@ -19,6 +19,8 @@ from benchmarks.comparison.figures import COUNT, WHOLE_MILLISECONDS
 from benchmarks.comparison.results import Origin
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.system
+
 TIME = Figure("time", WHOLE_MILLISECONDS)
 
 

@@ -2,6 +2,8 @@
 
 import tomllib
 from io import BytesIO
+from math import inf
+from xml.etree.ElementTree import fromstring
 
 import pytest
 
@@ -10,7 +12,8 @@ from benchmarks.comparison.agent_log import AgentLog
 from benchmarks.comparison.contender import ALIVE, FAILED, OURS, SERF, Contender
 from benchmarks.comparison.figures import FIGURES, INSTRUMENT
 from benchmarks.comparison.namespace import isolating_command
-from benchmarks.comparison.plans import PLANS
+from benchmarks.comparison.picture import picture
+from benchmarks.comparison.plans import PLANS, select, turn
 from benchmarks.comparison.results import Origin, Results
 from benchmarks.comparison.trial import Sample, Trial
 
@@ -49,14 +52,16 @@ def test_log_tail_keeps_the_last_lines():
     assert log_of("gossip", "a", "b", "c", "address in use").tail == "b\nc\naddress in use"
 
 
+@pytest.mark.system
 @pytest.mark.serf
+@pytest.mark.needs("netns", "setpriv")
+@pytest.mark.timeout(200)
 @pytest.mark.parametrize("contender", [OURS, SERF], ids=["ours", "serf"])
-def test_trial_can_parse_the_logs_of_real_agents(contender):
-    isolate = isolating_command()
-    if not isolate:
-        pytest.skip("network namespaces need root")
-    found = {sample.figure for sample in Trial(2, ("together",)).run(contender, isolate, limit=100.0)}
-    assert found == {"together", INSTRUMENT}
+def test_trial_sees_each_change_reach_real_agents(contender):
+    changes = ("event", "tags", "leave", "join")
+    samples = list(Trial(4, ("gently", *changes)).run(contender, isolating_command(), limit=180.0))
+    assert [sample.figure for sample in samples] == [*changes, INSTRUMENT]
+    assert all(0 < sample.value < inf for sample in samples)
 
 
 def results(**ratios: float) -> Results:
@@ -69,13 +74,25 @@ def results(**ratios: float) -> Results:
     return found
 
 
-def test_the_table_has_medians_and_their_ratio():
+def test_tables_have_medians_worst_values_and_the_ratio():
     found = results(leave=0.5)
-    found.add("ours", Sample("crowd", 300, float("inf")))
-    assert found.table().splitlines()[2:] == [
-        "| graceful leave, until the last knows, s | 8 | 1.00 | 2.00 | 0.50 | 1.0 | 3 |",
-        "| until the first agent sees all, s | 300 | never |  |  | 1.5, and 150 s | 1 |",
+    found.add("ours", Sample("crowd", 300, inf))
+    assert [table.splitlines()[2:] for table in found.tables().split("\n\n")] == [
+        ["| graceful leave, ms | 8 | 1000 | 4500 | 2000 | 9000 | 0.50 | 0.25 | 3 |"],
+        ["| 20 start per second, until the first agent sees all, s | 300 | never |  |  |  |  | 1.5 | 1 |"],
     ]
+
+
+def test_picture_labels_the_medians_of_convergence_and_omits_other_figures():
+    found = results(leave=0.02, rest=0.5)
+    found.add("ours", Sample("simulated", 1000, inf))
+    texts = [element.text for element in fromstring(picture(found))]
+    assert {"graceful leave", "40 ms", "2 s", "1,000", "never"} <= set(texts)
+    assert FIGURES["rest"].label not in texts
+
+
+def test_selection_keeps_the_preparations_and_runs_once_per_size():
+    assert select(PLANS["bench"], ["quarter"], [16, 48]) == [turn(n, "gently calm quarter") for n in (16, 48)]
 
 
 def test_samples_of_an_aborted_run_can_be_loaded(tmp_path):
@@ -90,8 +107,8 @@ def test_only_a_ratio_beyond_its_tolerance_counts_as_worse(tmp_path):
     baseline.write(results(leave=1.0, rest=0.5, start=9.0), file)
     assert list(baseline.worse(results(leave=1.4, rest=0.1, start=9.0), file)) == []
     assert list(baseline.worse(results(leave=1.6, rest=0.5), file)) == [
+        "graceful leave: 1.60 times Serf's, was 1.00, at most 1.50",
         "start, until the IPC answers: not measured",
-        "graceful leave, until the last knows: 1.60 times Serf's, was 1.00, at most 1.50",
     ]
 
 
@@ -121,6 +138,5 @@ def test_run_rewrites_only_its_own_section_of_the_results_page(tmp_path):
         page.write(name, results(leave=0.5), copy)
         page.write(name, results(leave=0.25), copy)
     text = copy.read_text()
-    assert text.count("| graceful leave, until the last knows, s | 8 | 0.50 | 2.00 | 0.25 | 1.0 | 3 |") == 2
-    assert text.count("2026-01-05, abc1234") == 2
-    assert text.partition("## Broadcasts")[2] == page.PAGE.read_text().partition("## Broadcasts")[2]
+    assert text.count("| graceful leave, ms | 8 | 500 |") == text.count("2026-01-05, abc1234") == 2
+    assert text.rpartition(page.END)[2] == page.PAGE.read_text().rpartition(page.END)[2]

@@ -11,6 +11,8 @@ from gossip.serf.config import SerfConfig
 from gossip.sim.cluster import Cluster
 from gossip.swim.config import SwimConfig, suspicion_minimum
 
+pytestmark = pytest.mark.system
+
 
 def run(configuration, **fields):
     return Run(experiment="interval", configuration=configuration, anomalous=1, anomaly=1.0, **fields)

@@ -13,6 +13,8 @@ from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines, share
 from benchmarks.mutation.tree import ROOT
 
+pytestmark = pytest.mark.system
+
 PYTEST_OUTPUT = """\
 .F.
 === short test summary info ===

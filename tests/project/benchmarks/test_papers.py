@@ -19,6 +19,8 @@ from benchmarks.papers.plot import Panel, Series, draw
 from benchmarks.papers.pool import MAX_JOBS, Journal, gather
 from benchmarks.papers.table import markdown
 
+pytestmark = pytest.mark.system
+
 
 class Sum(msgspec.Struct, frozen=True):
     one: int

@@ -17,6 +17,8 @@ from benchmarks.papers.rapid.views import Second, Views
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario, read_scenario
 
+pytestmark = pytest.mark.system
+
 
 def found(**figures):
     seconds = [Second(FAULT_AT + 1, 990, 1000, 3), Second(FAULT_AT + 2, 990, 990, 1)]

@@ -6,6 +6,8 @@ from benchmarks.papers.swim import crash, load, loss
 from benchmarks.papers.swim.group import PERIOD, form_group, on_datagram_sent, paper_config, rounds
 from gossip.swim.config import retransmit_limit, suspicion_minimum
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.parametrize(("members", "paper"), [(8, 9), (19, 9), (20, 12), (53, 12), (54, 15)])
 def test_suspicions_last_as_many_periods_as_in_the_paper(members, paper):
