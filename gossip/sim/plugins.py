@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from gossip.sim.scenario import Scenario
 
 
-class Riders(NamedTuple):
+class Plugins(NamedTuple):
     """Extensions that apply to every run of a batch.
 
     All fields hold module-level functions, so that they can be pickled and sent to worker processes.
@@ -22,3 +22,7 @@ class Riders(NamedTuple):
     cast: Callable[[Scenario], Scenario] | None = None  # assigns the host roles that the observers expect
     # Generates a scenario from a seed and a maximum number of nodes.
     draw: Callable[[int, int], Scenario] | None = None
+
+
+Riders = Plugins
+"""The name of `Plugins` in released versions."""

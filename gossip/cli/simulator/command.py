@@ -1,6 +1,6 @@
 """The ``sim`` commands, which run, search and replay simulated clusters. They need no running agent.
 
-A program can add its own observers to every run through `Riders`. The observers' counters are printed for
+A program can add its own observers to every run through `Plugins`. The observers' counters are printed for
 each run and as a total. ``gossip sim`` adds no observers. ``gossip-lb sim`` adds simulated load balancers.
 """
 
@@ -20,7 +20,7 @@ import click
 
 from gossip.cli.output_file import OutputFile
 from gossip.errors import CommandFailedError, os_reason
-from gossip.sim.plugins import Riders
+from gossip.sim.plugins import Plugins
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping
@@ -43,7 +43,7 @@ class SeedJob(NamedTuple):
     seed: int
     most_nodes: int | None
     wire: bool
-    riders: Riders
+    plugins: Plugins
 
 
 class RunOptions(NamedTuple):
@@ -64,7 +64,7 @@ class RunResult(NamedTuple):
 
 
 def sim_commands(
-    load_riders: Callable[[], Riders] = Riders,
+    load_riders: Callable[[], Plugins] = Plugins,
     *,
     group: type[click.Group] = click.Group,
     command: type[click.Command] = click.Command,
@@ -79,11 +79,11 @@ def sim_commands(
         """Simulate clusters on virtual time, with the agent's protocol code and reproducible faults."""
 
     for function in (run, replay, swarm):
-        sim.command(cls=command)(_with_riders(function, load_riders))
+        sim.command(cls=command)(_with_plugins(function, load_riders))
     return sim
 
 
-def _with_riders(function: Callable[..., None], load_riders: Callable[[], Riders]) -> Callable[..., None]:
+def _with_plugins(function: Callable[..., None], load_riders: Callable[[], Plugins]) -> Callable[..., None]:
     @wraps(function)
     def bound(**flags: object) -> None:
         function(load_riders(), **flags)
@@ -96,7 +96,7 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 
     @wraps(command)
     def with_options(
-        riders: Riders,
+        plugins: Plugins,
         *,
         wire: bool,
         trace: bool,
@@ -105,7 +105,7 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
         svg: Path | None,
         **rest: object,
     ) -> None:
-        command(riders, options=RunOptions(wire, trace, timeline, about, svg), **rest)
+        command(plugins, options=RunOptions(wire, trace, timeline, about, svg), **rest)
 
     decorators = [
         click.option("--wire", is_flag=True, help="Encode and decode every message as on a real network."),
@@ -127,7 +127,7 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.argument("scenario", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--seed", type=click.IntRange(min=0), help="Random seed to use instead of the one in the file.")
 @run_options
-def run(riders: Riders, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
+def run(plugins: Plugins, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
     """Run the scenario in a TOML file."""
     from gossip.safe_read import read_text
     from gossip.sim.run import with_seed
@@ -136,7 +136,7 @@ def run(riders: Riders, *, scenario: Path, seed: int | None, options: RunOptions
     chosen = read_scenario(read_text(scenario, "scenario"), str(scenario))
     if seed is not None:
         chosen = with_seed(chosen, seed)
-    _run_and_print(_assign_roles(chosen, riders), riders, options)
+    _run_and_print(_assign_roles(chosen, plugins), plugins, options)
 
 
 @click.argument("seed", type=click.IntRange(min=0))
@@ -146,14 +146,14 @@ def run(riders: Riders, *, scenario: Path, seed: int | None, options: RunOptions
 @click.option("--print", "print_only", is_flag=True, help="Print the scenario as TOML instead of running it.")
 @run_options
 def replay(
-    riders: Riders, *, seed: int, most_nodes: int | None, print_only: bool, options: RunOptions
+    plugins: Plugins, *, seed: int, most_nodes: int | None, print_only: bool, options: RunOptions
 ) -> None:
     """Run the scenario that the swarm command generates from SEED."""
-    chosen = _generate(seed, most_nodes, riders)
+    chosen = _generate(seed, most_nodes, plugins)
     if print_only:
         click.echo(chosen.text(), nl=False)
         return
-    _run_and_print(chosen, riders, options)
+    _run_and_print(chosen, plugins, options)
 
 
 @click.option(
@@ -170,13 +170,13 @@ def replay(
 @click.option("--wire", is_flag=True, help="Encode and decode every message as on a real network.")
 @click.option("--digests", is_flag=True, help="Print the trace hash of each seed.")
 def swarm(
-    riders: Riders, *, seeds: str, jobs: int, most_nodes: int | None, wire: bool, digests: bool
+    plugins: Plugins, *, seeds: str, jobs: int, most_nodes: int | None, wire: bool, digests: bool
 ) -> None:
     """Run one generated scenario per seed, and report the first invariant violation of each."""
     first, last = _seed_range(seeds)
     failed = []
     total: Counter[str] = Counter()
-    work = [SeedJob(seed, most_nodes, wire, riders) for seed in range(first, last + 1)]
+    work = [SeedJob(seed, most_nodes, wire, plugins) for seed in range(first, last + 1)]
     with closing(_run_seeds(work, jobs)) as results:
         for result in _with_progress(results, len(work)):
             outcome = result.outcome
@@ -214,15 +214,17 @@ def _seed_range(text: str) -> tuple[int, int]:
     return first, last
 
 
-def _generate(seed: int, most_nodes: int | None, riders: Riders) -> Scenario:
+def _generate(seed: int, most_nodes: int | None, plugins: Plugins) -> Scenario:
     from gossip.sim.swarm import DEFAULT_MAX_NODES, swarm
 
     nodes = most_nodes or DEFAULT_MAX_NODES
-    return riders.draw(seed, nodes) if riders.draw else _assign_roles(swarm(seed, most_nodes=nodes), riders)
+    return (
+        plugins.draw(seed, nodes) if plugins.draw else _assign_roles(swarm(seed, most_nodes=nodes), plugins)
+    )
 
 
-def _assign_roles(scenario: Scenario, riders: Riders) -> Scenario:
-    return riders.cast(scenario) if riders.cast else scenario
+def _assign_roles(scenario: Scenario, plugins: Plugins) -> Scenario:
+    return plugins.cast(scenario) if plugins.cast else scenario
 
 
 def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, None]:
@@ -239,14 +241,14 @@ def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, Non
 def _run_seed(work: SeedJob) -> RunResult:
     from gossip.sim.run import ScenarioRun
 
-    trial = ScenarioRun(_generate(work.seed, work.most_nodes, work.riders), wire=work.wire)
-    counting = _add_observers(trial, work.riders)
+    trial = ScenarioRun(_generate(work.seed, work.most_nodes, work.plugins), wire=work.wire)
+    counting = _add_observers(trial, work.plugins)
     outcome = trial.run()
     return RunResult(outcome, _counts(counting))
 
 
-def _add_observers(trial: ScenarioRun, riders: Riders) -> list[Counting]:
-    counting = [make(trial.cluster) for make in riders.observers]
+def _add_observers(trial: ScenarioRun, plugins: Plugins) -> list[Counting]:
+    counting = [make(trial.cluster) for make in plugins.observers]
     trial.cluster.observers.extend(counting)
     return counting
 
@@ -267,7 +269,7 @@ def _with_progress(results: Iterator[RunResult], length: int) -> Iterator[RunRes
         yield from bar
 
 
-def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> None:
+def _run_and_print(scenario: Scenario, plugins: Plugins, options: RunOptions) -> None:
     """Run `scenario` and print the requested output. Raise CommandFailedError if the run fails."""
     from gossip.cli.simulator.node_views import Beliefs
     from gossip.cli.simulator.report import format_trace, report
@@ -279,7 +281,7 @@ def _run_and_print(scenario: Scenario, riders: Riders, options: RunOptions) -> N
     trial = ScenarioRun(scenario, wire=options.wire, keep_trace=options.trace)
     beliefs = Beliefs(about)
     trial.watch(lambda _: beliefs)
-    counting = _add_observers(trial, riders)
+    counting = _add_observers(trial, plugins)
     outcome = trial.run()
     if options.trace:
         click.echo(format_trace(trial.cluster.trace.entries))
