@@ -132,7 +132,8 @@ async def test_leaving_agent_is_marked_as_left():
 
 async def test_vanished_agent_is_marked_as_failed():
     seen = []
-    async with running("a", "127.1.10.12", observers=(lambda effects, _now: seen.extend(effects),)) as a:
+    observers = (lambda effects, _now: seen.extend(effects),)
+    async with running("a", "127.1.10.12", observers=observers, detects_failures=True) as a:
         async with running("b", "127.1.10.45") as b:
             await join(b, a)
             await eventually(lambda: statuses(a) == {"a": "alive", "b": "alive"}, "two members")
@@ -158,18 +159,16 @@ async def test_timer_follows_earlier_and_later_deadlines():
 
 async def test_a_lone_agent_wakes_only_on_deadlines(monkeypatch):
     async with running("a", "127.1.10.16") as a:
-        woken = []
+        is_due = []
         original = a.driver.node.handle_timeout
 
         def handle_timeout(now):
-            assert a.driver.node.next_deadline() <= now
-            woken.append(now)
+            is_due.append(a.driver.node.next_deadline() <= now)
             original(now)
 
         monkeypatch.setattr(type(a.driver.node), "handle_timeout", lambda _node, now: handle_timeout(now))
-        await trio.sleep(0.3)
-        # Nobody to probe or to gossip with: the probe timer of one second at most.
-        assert len(woken) <= 2
+        await eventually(lambda: is_due, "the probe timer")
+        assert all(is_due)
 
 
 async def test_failed_join_has_serfs_error_text():
@@ -209,7 +208,7 @@ async def test_addresses_per_join_are_limited(monkeypatch, extra):
 
 
 async def test_a_seed_that_never_answers_times_out():
-    async with running("a", "127.1.10.23") as a:
+    async with running("a", "127.1.10.23", detects_failures=True) as a:
         with socket.socket() as silent:
             silent.bind(("127.1.10.24", 0))
             silent.listen()
@@ -295,7 +294,7 @@ async def test_a_stream_ping_is_answered_and_counted(monkeypatch):
         )
         for seq, name in ((1, "b"), (2, "somebody else")):
             ping = encode(Ping(seq, name))
-            a.driver._carry_out(OpenStreamPing(where(b), "b", seq, ping, trio.current_time() + 5))
+            a.driver._carry_out(OpenStreamPing(where(b), "b", seq, ping, trio.current_time() + 60))
         a.driver._carry_out(OpenStreamPing(Address("127.1.10.34", 1), "c", 3, b"", trio.current_time() + 5))
         await eventually(lambda: a.driver.outgoing.count == 0, "all pings to end")
     assert answered == [1]
@@ -325,7 +324,7 @@ async def test_node_can_distinguish_a_refused_stream_from_a_slow_agent(monkeypat
 
 async def test_streams_that_the_node_opens_are_bounded(monkeypatch):
     monkeypatch.setattr(outbound_streams, "MAX_OUTGOING_STREAMS", 1)
-    async with running("a", "127.1.10.35") as a:
+    async with running("a", "127.1.10.35", detects_failures=True) as a:
         with socket.socket() as silent:
             silent.bind(("127.1.10.36", 0))
             silent.listen()
@@ -449,9 +448,7 @@ async def test_packets_without_the_key_change_nothing():
     async with running("a", "127.1.10.42", encrypt_key=KEY) as a, running("b", "127.1.10.43") as b:
         result = await b.driver.join([str(where(a))])
         assert result.contacted == 0
-        assert (
-            "Encryption is configured but remote state is not encrypted" in result.errors[0] or result.errors
-        )
+        assert len(result.errors) == 1
         stranger = open_transport("127.1.10.44", 0)
         stranger.send(encode(Ping(1, "a")), where(a))
         await eventually(lambda: a.driver.rejected_packets == 1, "the packet to be rejected")

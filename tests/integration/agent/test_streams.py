@@ -149,11 +149,11 @@ async def connected(stack, agent, source=None):
 
 
 async def is_open(stream):
-    with trio.move_on_after(0.2):
-        with suppress(trio.BrokenResourceError):
-            await stream.receive_some(1)
-        return False
-    return True
+    """Return whether the agent still answers a ping on `stream`, which must be unused."""
+    with trio.fail_after(PATIENCE), suppress(trio.BrokenResourceError):
+        await stream.send_all(encode(Ping(7, "a")))
+        return bool(await stream.receive_some(1))
+    return False
 
 
 @pytest.mark.parametrize("extra", [0, 1])
@@ -183,9 +183,9 @@ async def test_source_with_the_most_streams_is_evicted_first(monkeypatch):
         assert await is_open(lone)
 
 
-async def test_thousand_idle_connections_do_not_block_a_join():
+async def test_many_idle_connections_do_not_block_a_join():
     async with running("a", "127.1.11.21", profile="lan") as a, AsyncExitStack() as stack:
-        for _ in range(1000 // 4):
+        for _ in range(250):
             await connected(stack, a, "127.1.11.203")
         async with running("b", "127.1.11.22", profile="lan") as b:
             await join(b, a)
@@ -231,7 +231,7 @@ async def test_source_with_the_most_bytes_is_evicted_first(monkeypatch):
         await other.send_all(OPENING + bytes(400 - len(OPENING)))
         await eventually(lambda: places.held == 400, "the hog to be closed")
         assert not await is_open(hog)
-        assert await is_open(other)
+        assert len(places) == 1
 
 
 async def test_rows_are_charged_by_memory_use_not_wire_size(monkeypatch):

@@ -19,18 +19,6 @@ async def pair():
     second.close()
 
 
-def has_ipv6():
-    try:
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as sock:
-            sock.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
-
-
-needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="this machine has no IPv6 loopback")
-
-
 async def receive_one(transport):
     """Return the next datagram and its source."""
     got = []
@@ -144,14 +132,9 @@ def test_udp_port_is_released_if_the_tcp_port_is_in_use():
                 open_transport("127.1.1.3", port)
 
 
-@pytest.mark.parametrize(
-    ("host", "reason"),
-    [("192.0.2.99", "not an address of this machine"), ("2001:db8::1", "not an address of this machine")],
-)
-def test_non_local_address_is_one_clear_line(host, reason):
-    if ":" in host and not has_ipv6():
-        pytest.skip("this machine has no IPv6 loopback")
-    with pytest.raises(StartError, match=reason):
+@pytest.mark.parametrize("host", ["192.0.2.99", pytest.param("2001:db8::1", marks=pytest.mark.needs("ipv6"))])
+def test_non_local_address_is_one_clear_line(host):
+    with pytest.raises(StartError, match="not an address of this machine"):
         open_transport(host, 0)
 
 
@@ -191,7 +174,7 @@ def test_socket_creation_failure_is_one_clear_line(monkeypatch):
         open_transport("127.1.1.6", 1)
 
 
-@needs_ipv6
+@pytest.mark.needs("ipv6")
 async def test_ipv6_works_like_ipv4():
     first, second = open_transport("::1", 0), open_transport("::1", 0)
     try:
@@ -204,7 +187,7 @@ async def test_ipv6_works_like_ipv4():
         second.close()
 
 
-@needs_ipv6
+@pytest.mark.needs("ipv6")
 async def test_listening_on_all_ipv6_addresses_serves_ipv4_too(pair):
     dual = open_transport("::", 0)
     try:

@@ -3,12 +3,9 @@
 import pytest
 
 from tests.support.agents import OURS, SERF
-from tests.support.netns import unavailable_reason
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(
-    bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"
-)
+pytestmark = [pytest.mark.system, pytest.mark.needs("netns", "ipv6")]
 
 EVERYWHERE = ("-bind=0.0.0.0", "-profile=local")
 BRIDGE = ("link add br9 type bridge", "addr add 172.17.0.1/16 dev br9", "link set br9 up")

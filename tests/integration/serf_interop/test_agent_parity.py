@@ -10,8 +10,9 @@ import pytest
 from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.system, pytest.mark.serf]
 
-@pytest.mark.serf
+
 @pytest.mark.parametrize("size", [16, 24, 32])
 def test_both_encrypt_with_keys_of_all_three_sizes(cluster, size):
     flag = f"-encrypt={b64encode(bytes(range(size))).decode()}"
@@ -22,7 +23,6 @@ def test_both_encrypt_with_keys_of_all_three_sizes(cluster, size):
         eventually(lambda agent=agent: agent.statuses() == both, 20, "two members")
 
 
-@pytest.mark.serf
 @pytest.mark.parametrize("program", [OURS, SERF], ids=["ours", "serf"])
 def test_sighup_reloads_tags_and_handlers(cluster, tmp_path, program):
     file, shown = tmp_path / "agent.json", tmp_path / "shown"
@@ -35,7 +35,6 @@ def test_sighup_reloads_tags_and_handlers(cluster, tmp_path, program):
     eventually(shown.exists, 20, "the new handler")
 
 
-@pytest.mark.serf
 def test_a_new_key_has_32_bytes():
     for program in (OURS, SERF):
         done = subprocess.run([*program, "keygen"], capture_output=True, text=True, timeout=30, check=True)

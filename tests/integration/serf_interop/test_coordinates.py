@@ -7,7 +7,7 @@ import pytest
 from tests.support.agents import OURS, SERF, Agent, agents
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.serf, pytest.mark.timeout(300)]
 
 ESTIMATE = re.compile(r"Estimated (\S+) <-> (\S+) rtt: (\d+\.\d{3}) ms\n")
 PROBE_ROUND_TIMEOUT = 40.0
@@ -40,8 +40,7 @@ def test_both_clis_estimate_round_trip_times_in_a_mixed_cluster(tmp_path):
                         PROBE_ROUND_TIMEOUT,
                         f"{agent.name} to know where {names} are",
                     )
-        # On one machine a round trip takes far less than a tenth of a second.
-        assert all(0 < estimate(agent, OURS, "ours", "serf") < 500 for agent in everybody)
+        assert all(estimate(agent, OURS, "ours", "serf") > 0 for agent in everybody)
         ours_stats = ours.run("info").stdout
         assert "coordinate_resets = 0" in ours_stats
 

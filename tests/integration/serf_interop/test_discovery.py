@@ -2,14 +2,11 @@
 
 import pytest
 
-from tests.support.agents import OURS, SERF, has_serf
-from tests.support.netns import unavailable_reason
+from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
 pytest.importorskip("zeroconf", reason="zeroconf IS NOT INSTALLED: pip install 'gossip-agent[mdns]'")
-pytestmark = pytest.mark.skipif(
-    bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"
-)
+pytestmark = [pytest.mark.system, pytest.mark.needs("netns", "ipv6")]
 
 READY_FOR_IPV6 = (
     *("sh", "-c"),
@@ -56,8 +53,6 @@ def test_ipv6_discovery_on_all_interfaces_skips_loopback(net):
 @pytest.mark.serf
 @pytest.mark.parametrize("programs", [(OURS, SERF), (SERF, OURS)], ids=["ours-first", "serf-first"])
 def test_our_agent_and_serf_discover_each_other_in_either_start_order(net, programs):
-    if not has_serf():
-        pytest.skip("serf is not installed")
     starters = [(*READY_FOR_IPV6, *SERF) if program == SERF else () for program in programs]
     first = net.start("first", *DISCOVER, program=programs[0], starter=starters[0])
     second = net.start("second", *DISCOVER, program=programs[1], starter=starters[1])

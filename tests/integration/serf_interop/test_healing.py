@@ -1,42 +1,49 @@
-"""Checks on real sockets that our agents recover within 30 s from faults that permanently split Serf."""
+"""A cluster reunites after all its seeds have restarted at new addresses, which splits Serf for good.
 
-import json
-import os
-import shutil
-import subprocess
-import sys
-from pathlib import Path
+The simulator covers the other outages, and the time that a recovery takes (test_outage_recovery.py). This
+test needs real name resolution: each agent sees a file of the test as its /etc/hosts.
+"""
+
+import signal
 
 import pytest
 
-from tests.integration.serf_interop.healing import SCENARIOS
+from tests.support.agents import OURS
+from tests.support.waiting import eventually
 
-pytestmark = [
-    pytest.mark.timeout(200),
-    pytest.mark.skipif(
-        os.geteuid() != 0 or not all(map(shutil.which, ("iptables", "ip", "unshare"))),
-        reason="NEEDS ROOT, iproute2 AND iptables, for a network namespace",
-    ),
-]
-MAX_RECOVERY_SECONDS = 30.0
-"""Maximum seconds from the end of the fault until all agents agree. The simulator uses the same bound."""
-DNS_SCENARIO = "seeds move"
-"""The scenario that needs DNS. The simulator covers the others (tests/unit/sim/test_outage_recovery.py)."""
+SEEDS = ("seed-1", "seed-2")
+OPTIONS = ("--profile=local", "--retry-interval=1s", *(f"--retry-join={seed}.cluster" for seed in SEEDS))
+
+pytestmark = [pytest.mark.system, pytest.mark.needs("netns"), pytest.mark.timeout(200)]
 
 
-@pytest.mark.parametrize(
-    "scenario",
-    [pytest.param(each, marks=() if each == DNS_SCENARIO else pytest.mark.soak) for each in SCENARIOS],
-)
-def test_cluster_converges_after_the_fault(
-    scenario: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    command = [sys.executable, "-m", "tests.integration.serf_interop.healing", scenario, str(tmp_path)]
-    done = subprocess.run(
-        ["unshare", "--net", "--mount", *command], capture_output=True, text=True, timeout=180, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    seconds = json.loads(done.stdout)["seconds"]
-    with capsys.disabled():
-        print(f"\n    {scenario}: all agree after {seconds:.1f} s")  # noqa: T201 - show the measured time
-    assert seconds <= MAX_RECOVERY_SECONDS
+def test_members_follow_seeds_that_restart_at_new_addresses(cluster, tmp_path):
+    hosts = tmp_path / "hosts"
+    hosts.touch()
+    program = ("unshare", "-m", "sh", "-c", f'mount --bind {hosts} /etc/hosts && exec "$@"', "sh", *OURS)
+    running = {}
+
+    def start(name, host=""):
+        if name in running:
+            running[name].signal(signal.SIGKILL)
+            running[name].wait(10)
+        log_name = f"{name}-{len(cluster.all)}"
+        running[name] = cluster.start(program, name, *OPTIONS, host=host, log_name=log_name)
+
+    def start_seeds():
+        for name in SEEDS:
+            start(name)
+        hosts.write_text("".join(f"{running[name].host} {name}.cluster\n" for name in SEEDS))
+
+    def all_agree():
+        expected = {name: (f"{agent.host}:7946", "alive") for name, agent in running.items()}
+        views = (agent.members().items() for agent in running.values())
+        return all({name: (row.address, row.status) for name, row in view} == expected for view in views)
+
+    start_seeds()
+    start("stays")
+    start("restarts")
+    eventually(all_agree, 60, "all to meet")
+    start_seeds()
+    start("restarts", running["restarts"].host)
+    eventually(all_agree, 60, "all to follow the seeds")

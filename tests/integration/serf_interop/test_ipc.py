@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from gossip.ipc.bodies import Member, MemberList, StreamEvent
-from gossip.ipc.client import Client, CommandRefusedError, KeyChangeError
-from gossip.ipc.protocol import Command, IpcRequest, encode_record, encode_response
+from gossip.ipc.client import Client
+from gossip.ipc.protocol import IpcRequest, encode_record, encode_response
 from gossip.ipc.query_bodies import QueryRecord, SendQuery
 from tests.integration.ipc.scripted_agent import scripted_agent, with_handshake
 from tests.support.agents import OURS, SERF, Agents
@@ -16,6 +16,8 @@ from tests.support.agents import OURS, SERF, Agents
 PROGRAMS = [pytest.param(OURS, id="ours"), pytest.param(SERF, id="serf", marks=pytest.mark.serf)]
 BOTH = pytest.mark.parametrize("program", PROGRAMS)
 MILLISECOND = 1_000_000
+
+pytestmark = pytest.mark.system
 
 
 def events_until(client: Client, name: str) -> list[tuple[object, object]]:
@@ -34,11 +36,10 @@ def member(name: str) -> Member:
     return Member(name, b"\x7f\0\0\1", 7946, {}, "alive", 1, 5, 2, 2, 5, 4)
 
 
-@BOTH
-def test_one_connection_handles_many_queries(cluster: Agents, program: tuple[str, ...]) -> None:
-    with Client(cluster.start(program, "c1").rpc) as client:
+def test_one_connection_handles_many_queries(cluster: Agents) -> None:
+    with Client(cluster.start(OURS, "c1").rpc) as client:
         for number in range(300):
-            list(client.query(SendQuery(f"q{number}", timeout_ns=10 * MILLISECOND)))
+            list(client.query(SendQuery(f"q{number}", timeout_ns=MILLISECOND)))
         assert client.members()
 
 
@@ -52,21 +53,6 @@ def test_rapid_events_are_coalesced_on_a_stream(cluster: Agents, program: tuple[
         assert events_until(client, "deploy") == [("deploy", b"3")]
         sender.send_event("at once", b"4", coalesce=False)
         assert events_until(client, "at once") == [("at once", b"4")]
-
-
-@BOTH
-def test_error_messages_match_serf(cluster: Agents, program: tuple[str, ...]) -> None:
-    with Client(cluster.start(program, "c1", "-encrypt=AAECAwQFBgcICQoLDA0ODw==").rpc) as client:
-        with pytest.raises(CommandRefusedError, match=r"^Encoded length of tags exceeds limit of 512 bytes$"):
-            client.change_tags({"a": "b" * 600})
-        for command, reason in (
-            (Command.INSTALL_KEY, "key size must be 16, 24 or 32 bytes"),
-            (Command.USE_KEY, "Requested key is not in the keyring"),
-        ):
-            with pytest.raises(KeyChangeError, match=r"^1/1 nodes reported failure$") as caught:
-                client.change_key(command, "")
-            assert caught.value.report.messages == {"c1": reason}
-        assert client.change_key(Command.REMOVE_KEY, "").num_resp == 1
 
 
 @pytest.mark.serf

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,6 +16,8 @@ from tests.support.agents import OURS, SERF, Agent, agents
 SHORT = 10_000_000
 """A short query timeout, in nanoseconds."""
 KEY, OTHER = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
+PORT_IN_JOIN_ERROR = re.compile(r"(?<=Failed to join 127\.0\.0\.1):\d+")
+"""Serf 0.10 names the port here, and Serf 0.9 does not."""
 REQUESTS = [
     ("handshake", {"Version": 1}),
     ("auth", {"AuthKey": "x"}),
@@ -74,6 +77,8 @@ def responses_to(agent: Agent, command: str, body: object) -> list[object]:
 @pytest.mark.parametrize(("command", "body"), REQUESTS, ids=lambda value: str(value)[:40])
 def test_response_matches_serf(pair: list[Agent], command: str, body: object) -> None:
     ours, serfs = (responses_to(agent, command, body) for agent in pair)
+    if command == "join":
+        serfs[1]["Error"] = PORT_IN_JOIN_ERROR.sub("", serfs[1]["Error"])
     assert ours == serfs
 
 

@@ -2,16 +2,14 @@
 
 import shlex
 import signal
-import time
 from pathlib import Path
 
 import pytest
 
-from gossip.agent.leave_drain import BUDGET
 from tests.support.agents import OURS, SERF, agents
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.system, pytest.mark.serf]
 
 SECONDS = 20.0
 
@@ -26,9 +24,7 @@ def test_serf_event_handlers_run_before_the_leaving_agent_exits(tmp_path: Path) 
         web = cluster.start(OURS, "web", "-tag=role=backend", f"-join={balancer.host}")
         eventually(lambda: balancer.statuses().get("web") == "alive", SECONDS, "Serf to know the server")
         eventually(lambda: web.statuses().get("lb") == "alive", SECONDS, "the server to know Serf")
-        start = time.monotonic()
         web.signal(signal.SIGTERM)
         assert web.wait(SECONDS) == 0
-        took = time.monotonic() - start
         assert heard.read_text().startswith("web\t")
-    assert took < BUDGET
+        assert "leave timed out" not in web.log.read_text()

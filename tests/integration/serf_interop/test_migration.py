@@ -3,27 +3,23 @@
 import json
 import signal
 import subprocess
-import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, has_serf
-from tests.support.netns import NamespacedAgent, Namespaces, unavailable_reason
+from tests.support.agents import OURS, SERF
+from tests.support.netns import NamespacedAgent, Namespaces
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
+    pytest.mark.system,
+    pytest.mark.needs("netns"),
     pytest.mark.serf,
     pytest.mark.timeout(400),
 ]
 
 SIZE = 5
-CONVERGENCE_TIMEOUT = {OURS: 10.0, SERF: 40.0}
-"""Seconds until all members must list the replacement agent.
-
-Serf gets longer. At the end all agents are Serf, and one that missed the gossip has to wait for Serf's
-push/pull, which happens every 30 s.
-"""
+TIMEOUT = 70.0
+"""A Serf agent that gossip has missed needs a push/pull, which happens every 30 s."""
 NAMES = {SERF: "serf", OURS: "ours"}
 
 
@@ -45,7 +41,6 @@ def listed_members(agent: NamespacedAgent) -> dict[str, tuple[str, str, str]]:
     return {row["name"]: (row["status"], row["addr"], row["tags"].get("by", "")) for row in rows}
 
 
-@pytest.mark.skipif(not has_serf(), reason="serf is not installed")
 def test_cluster_migrates_from_serf_to_our_agent_and_back(net):
     site = {f"m{number}": start(net, f"m{number}", SERF) for number in range(SIZE)}
     expected = {name: ("alive", f"{agent.host}:7946", "serf") for name, agent in site.items()}
@@ -56,11 +51,10 @@ def test_cluster_migrates_from_serf_to_our_agent_and_back(net):
             former.wait(30)
             site[name] = start(net, name, program, after=former)
             expected[name] = ("alive", f"{former.host}:7946", NAMES[program])
-            began = time.monotonic()
             for agent in site.values():
                 eventually(
                     lambda it=agent: listed_members(it) == expected,
-                    CONVERGENCE_TIMEOUT[program] - (time.monotonic() - began),
+                    TIMEOUT,
                     lambda it=agent, new=name: f"{it.name} to show the new {new}: {listed_members(it)}",
                 )
     logs = "".join(agent.log.read_text(errors="replace") for agent in net.agents)

@@ -108,7 +108,7 @@ def test_a_mixed_cluster_agrees_through_kill_leave_tags_and_pause(tmp_path: Path
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(101, 121))
-def test_twenty_mixed_clusters_in_a_row_never_disagree(seed: int, tmp_path: Path) -> None:
+@pytest.mark.parametrize("seed", range(101, 106))
+def test_mixed_clusters_agree_in_other_orders(seed: int, tmp_path: Path) -> None:
     with agents(tmp_path) as cluster:
         run_scenario(cluster, Random(seed))

@@ -5,12 +5,13 @@ import time
 
 import pytest
 
-from tests.support.agents import OURS, SERF, has_serf
-from tests.support.netns import NamespacedAgent, Namespaces, run, unavailable_reason
+from tests.support.agents import OURS, SERF
+from tests.support.netns import NamespacedAgent, Namespaces, run
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(bool(unavailable_reason()), reason=f"no network namespaces: {unavailable_reason()}"),
+    pytest.mark.system,
+    pytest.mark.needs("netns"),
     pytest.mark.timeout(300),
 ]
 
@@ -46,7 +47,7 @@ def cluster_of(net: Namespaces, *programs: tuple[str, ...]) -> tuple[NamespacedA
     return mover, others
 
 
-@pytest.mark.parametrize("away", [0.0, 6.0])
+@pytest.mark.parametrize("away", [0.0, pytest.param(6.0, marks=pytest.mark.soak)])
 def test_our_peers_find_an_agent_at_its_new_address(net, away):
     mover, others = cluster_of(net, OURS, OURS)
     readdress(mover, mover.host, "10.99.0.200", away=away)
@@ -66,7 +67,7 @@ def test_our_peers_find_an_agent_at_its_new_address(net, away):
 
 
 @pytest.mark.serf
-@pytest.mark.skipif(not has_serf(), reason="serf is not installed")
+@pytest.mark.soak
 def test_real_serf_follows_when_it_has_forgotten_the_old_address(net):
     mover, (serf, ours) = cluster_of(net, SERF, OURS)
     readdress(mover, mover.host, "10.99.0.200")

@@ -8,7 +8,7 @@ from tests.support.waiting import eventually
 EXIT_TIMEOUT = 30.0
 
 
-@pytest.mark.parametrize("others", [0, 2])
+@pytest.mark.parametrize("others", [0, pytest.param(2, marks=pytest.mark.system)])
 def test_newer_agent_exits_with_code_1_and_the_older_one_keeps_running(others, tmp_path):
     with agents(tmp_path) as started:
         first = started.start(OURS, "web", "-tag=came=first")

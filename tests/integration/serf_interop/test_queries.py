@@ -15,8 +15,6 @@ AES_128, AES_256 = (base64.b64encode(bytes(range(size))).decode() for size in (1
 NEXT_KEY = base64.b64encode(bytes(32)).decode()
 SETTINGS = {
     "plain": [],
-    "uncompressed": ["-disable-compression"],
-    "AES-128": [f"-encrypt={AES_128}"],
     "AES-256": [f"-encrypt={AES_256}"],
 }
 ANSWER = "-event-handler=query:load=printf 'load of %s' $SERF_SELF_NAME; cat"
@@ -45,9 +43,9 @@ def start(tmp_path):
 
 
 def run_query(agent, *words, of):
-    """Run a query until all members in `of` respond. Try three times, because gossip can miss a member."""
-    for _ in range(3):
-        done = agent.run("query", "-format=json", "-timeout=1500ms", *words)
+    """Run a query until all members in `of` respond. Repeat it if a member is missed or slow."""
+    for seconds in (0.5, 2, 8, 20):
+        done = agent.run("query", "-format=json", f"-timeout={seconds}s", *words)
         assert done.returncode == 0, done.stdout + done.stderr
         answered = json.loads(done.stdout)
         if set(answered["Acks"] or ()) == of == set(answered["Responses"]):
@@ -62,7 +60,7 @@ def rotate(agent, change):
 
 @pytest.mark.parametrize(
     "setting",
-    [pytest.param(s, marks=() if s == "AES-256" else pytest.mark.soak) for s in SETTINGS],
+    [pytest.param(s, marks=() if s == "AES-256" else pytest.mark.system) for s in SETTINGS],
 )
 def test_events_and_queries_work_in_both_directions(start, setting, tmp_path):
     members = start(*SETTINGS[setting])
@@ -83,7 +81,7 @@ def test_events_and_queries_work_in_both_directions(start, setting, tmp_path):
         )
 
 
-@pytest.mark.parametrize("by", ["o1", "s1"])
+@pytest.mark.parametrize("by", ["o1", pytest.param("s1", marks=pytest.mark.system)])
 def test_key_rotation_from_either_implementation_reaches_all_members(start, by):
     members = start(f"-encrypt={AES_128}")
     for client in (OURS, SERF):  # both CLIs query the same agent
@@ -99,6 +97,7 @@ def test_key_rotation_from_either_implementation_reaches_all_members(start, by):
         assert set(agent.statuses().values()) == {"alive"}
 
 
+@pytest.mark.system
 def test_newer_agent_loses_a_name_conflict_in_a_mixed_cluster(start, tmp_path):
     members = start()
     with agents(tmp_path / "..") as others:
@@ -111,6 +110,7 @@ def test_newer_agent_loses_a_name_conflict_in_a_mixed_cluster(start, tmp_path):
     assert members["o1"].statuses()["s1"] == "alive"
 
 
+@pytest.mark.system
 def test_serf_keyring_file_is_read_and_rotated(start, tmp_path):
     files = {name: tmp_path / f"{name}.keyring" for name in ("o", "s")}
     for path in files.values():

@@ -12,7 +12,7 @@ from tests.support import forked
 from tests.support.agents import OURS, SERF, Agent, agents
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.serf, pytest.mark.timeout(300)]
 
 TIMEOUT = 40.0
 

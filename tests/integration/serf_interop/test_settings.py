@@ -8,7 +8,7 @@ from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
-pytestmark = pytest.mark.serf
+pytestmark = [pytest.mark.system, pytest.mark.serf]
 
 
 @pytest.mark.parametrize(

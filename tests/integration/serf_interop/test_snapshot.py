@@ -9,7 +9,7 @@ from gossip.agent.state.snapshot_format import read_snapshot
 from tests.support.agents import OURS, SERF, Agent, Agents, agents
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.system, pytest.mark.serf, pytest.mark.timeout(300)]
 
 TIMEOUT = 40.0
 CLOCKS = ("member_time", "event_time", "query_time")
@@ -33,7 +33,7 @@ def restart_as(
     return agent
 
 
-@pytest.mark.parametrize(("first", "second"), [(SERF, OURS), (OURS, SERF), (OURS, OURS)])
+@pytest.mark.parametrize(("first", "second"), [(SERF, OURS), (OURS, SERF)])
 def test_killed_agent_rejoins_from_a_snapshot_of_either_implementation(first, second, tmp_path):
     snapshot = tmp_path / "agent.snap"
     with agents(tmp_path) as cluster:

@@ -1,5 +1,6 @@
 """Hypothesis strategies for network input: valid messages, corrupted messages and push/pull states."""
 
+from hypothesis import settings
 from hypothesis import strategies as st
 
 from gossip.wire.codec import encode
@@ -31,6 +32,9 @@ from gossip.wire.serf_messages import (
     UserEvent,
 )
 from tests.unit.swim.harness import ME, PORT, host
+
+fewer_examples = settings(max_examples=max(1, settings().max_examples // 3))
+"""Decorates a property whose examples each run a whole cluster or a long sequence of inputs."""
 
 NAMES = st.sampled_from([ME, *(f"n{number}" for number in range(1, 9)), "", "\udcff"])
 INCARNATIONS = st.integers(0, 6) | st.sampled_from([MAX_U32 - 1, MAX_U32])

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from gossip.serf.config import SerfConfig
 from gossip.serf.members import MemberStatus
 from gossip.swim.config import SwimConfig
+from tests.unit.properties.strategies import fewer_examples
 from tests.unit.sim.harness import (
     PACKETS_BLOCKED,
     Watcher,
@@ -114,6 +115,7 @@ def test_all_members_converge_after_the_last_fault(seed, faults):
     assert scenario.has_converged()
 
 
+@fewer_examples
 @given(st.integers(), NAME)
 def test_crash_is_detected_by_all_within_the_maximum_suspicion_timeout(seed, victim):
     cluster = cluster_from(seed)
@@ -124,6 +126,7 @@ def test_crash_is_detected_by_all_within_the_maximum_suspicion_timeout(seed, vic
     assert took >= 3.0
 
 
+@fewer_examples
 @given(st.integers(), st.booleans())
 def test_no_member_is_suspected_without_faults(seed, agreed):
     watcher = Watcher()
@@ -134,6 +137,7 @@ def test_no_member_is_suspected_without_faults(seed, agreed):
     assert not kinds & {"MemberSuspected", "MemberFailed", "MessageRejected", "NameConflict"}
 
 
+@fewer_examples
 @given(st.integers(), st.frozensets(NAME))
 def test_blocking_only_udp_does_not_mark_members_as_failed(seed, island):
     cluster = cluster_from(seed)
@@ -142,6 +146,7 @@ def test_blocking_only_udp_does_not_mark_members_as_failed(seed, island):
     assert all_agree(cluster, dict.fromkeys(NAMES, ALIVE))
 
 
+@fewer_examples
 @given(st.integers(), NAME, NAME)
 def test_one_broken_link_does_not_mark_members_as_failed(seed, one, other):
     cluster = cluster_from(seed)

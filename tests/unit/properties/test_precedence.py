@@ -9,7 +9,7 @@ from gossip.swim.effects import SendPacket
 from gossip.wire.address import pack_address
 from gossip.wire.codec import decode
 from gossip.wire.messages import Ack, Dead, MemberState, Ping, PushPull
-from tests.unit.properties.strategies import PARTS, STATES
+from tests.unit.properties.strategies import PARTS, STATES, fewer_examples
 from tests.unit.serf.harness import ME, UNKNOWN_PEER, Rig, alive, host
 from tests.unit.sim.harness import LOCAL, advance, block, cluster_of
 
@@ -159,6 +159,7 @@ def views(cluster):
     return {host.name: view(host.node) for host in cluster.up()}
 
 
+@fewer_examples
 @given(st.integers(), st.lists(st.tuples(st.frozensets(NAME, max_size=2), PAUSE), max_size=8))
 def test_only_a_member_itself_raises_its_incarnation(seed, islands):
     cluster = cluster_of(len(NAMES), LOCAL, seed=seed)
@@ -176,6 +177,7 @@ def test_only_a_member_itself_raises_its_incarnation(seed, islands):
         cluster.network.lift_all()
 
 
+@fewer_examples
 @given(st.integers(), LINKS, st.lists(st.tuples(NAME, PAUSE), max_size=8))
 def test_views_never_revert_to_a_members_earlier_address(seed, cuts, moves):
     cluster = cluster_of(len(NAMES), LOCAL, seed=seed)

@@ -12,6 +12,7 @@ from gossip.recording.inputs import plain
 from gossip.serf.effects import MemberEvent, MemberFailed
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
+from tests.unit.properties.strategies import fewer_examples
 from tests.unit.recording.harness import START, Recorded
 from tests.unit.recording.replay_harness import INPUTS, feed_all
 from tests.unit.serf.harness import alive
@@ -37,6 +38,7 @@ def sorted_rows(table: dict[str, SerfMember]) -> list[tuple[object, ...]]:
     return sorted(map(member_row, table.values()))
 
 
+@fewer_examples
 @given(INPUTS)
 def test_final_member_table_is_reconstructed_from_the_events(inputs):
     recorded = Recorded(max_inputs=30)

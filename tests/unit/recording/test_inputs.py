@@ -10,6 +10,7 @@ from gossip.recording.framing import RecordingError, pack_row
 from gossip.recording.inputs import PEER_ROW, VERBS, StepReader, plain
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.wire.messages import MemberState, NodeState, PushPull
+from tests.unit.properties.strategies import fewer_examples
 from tests.unit.recording.harness import START, Recorded
 from tests.unit.recording.replay_harness import INPUTS, feed_all
 
@@ -48,6 +49,7 @@ def test_push_pull_members_are_read_with_named_fields():
     assert found == dict(zip(PEER_ROW, ("n1", bytes(4), 7946, b"", 1, 1, b""), strict=True))
 
 
+@fewer_examples
 @given(INPUTS)
 def test_steps_are_numbered_and_in_time_order(inputs):
     recorded = Recorded()

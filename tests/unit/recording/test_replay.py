@@ -22,6 +22,7 @@ from gossip.serf.queries import QueryRequest
 from gossip.wire.codec import encode
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_codec import encode_serf
+from tests.unit.properties.strategies import fewer_examples
 from tests.unit.recording.harness import START, Recorded, new_node
 from tests.unit.recording.replay_harness import (
     CALLS,
@@ -31,6 +32,7 @@ from tests.unit.recording.replay_harness import (
 from tests.unit.serf.harness import alive, past, state
 
 
+@pytest.mark.system
 def test_input_strategy_covers_every_recorded_method():
     drawn = set()
 
@@ -67,6 +69,7 @@ def test_chunked_merge_replays():
     assert recorded.check().counts["merge_remote_state"] == 4
 
 
+@fewer_examples
 @given(INPUTS, INPUTS, INPUTS)
 def test_replayed_node_has_the_same_state_and_future_behaviour(before, recorded_part, after):
     past = Recorded()
@@ -88,6 +91,7 @@ def test_replayed_node_has_the_same_state_and_future_behaviour(before, recorded_
     )
 
 
+@fewer_examples
 @given(INPUTS, st.integers(1, 12), st.booleans())
 def test_starting_new_windows_does_not_change_the_node(inputs, most, settles):
     recorded, bare = Recorded(max_inputs=most), Recorded()
@@ -97,6 +101,7 @@ def test_starting_new_windows_does_not_change_the_node(inputs, most, settles):
     recorded.check()
 
 
+@fewer_examples
 @given(INPUTS)
 def test_state_round_trips(inputs):
     recorded = Recorded()
@@ -202,6 +207,7 @@ def test_malicious_input_is_rejected(row, expected_error):
     assert expected_error in str(caught.value)
 
 
+@fewer_examples
 @given(st.data())
 def test_corrupted_state_either_replays_or_raises_recording_error(data):
     recorded = Recorded()

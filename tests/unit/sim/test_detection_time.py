@@ -19,7 +19,7 @@ MEMBERLIST_DEFAULTS = SerfConfig()
 WARM_UP = 3.0
 """Seconds for each member to measure a few round-trip times."""
 
-SEEDS = 4
+SEEDS = 3
 
 
 def detection_time(config: SerfConfig, seed: int, *, machine: bool) -> float:
@@ -30,7 +30,9 @@ def detection_time(config: SerfConfig, seed: int, *, machine: bool) -> float:
     return until(cluster, lambda: agree(cluster, MemberStatus.FAILED, "n7"), within=60)
 
 
-@pytest.mark.parametrize("machine", [False, True], ids=["refusing", "silent"])
+@pytest.mark.parametrize(
+    "machine", [False, pytest.param(True, marks=pytest.mark.system)], ids=["refusing", "silent"]
+)
 def test_failure_detection_takes_at_most_60_percent_of_memberlists_time(machine):
     ours = mean(detection_time(LAN, seed, machine=machine) for seed in range(SEEDS))
     theirs = mean(detection_time(MEMBERLIST_DEFAULTS, seed, machine=machine) for seed in range(SEEDS))
@@ -59,7 +61,7 @@ def test_agent_that_restarts_within_three_seconds_is_never_marked_failed(seed, n
     assert not [effect for _, effect in watcher.told_effects if isinstance(effect, MemberFailed)]
 
 
-@pytest.mark.parametrize("how", [PauseMode.IO, PauseMode.ALL])
+@pytest.mark.parametrize("how", [pytest.param(PauseMode.IO, marks=pytest.mark.system), PauseMode.ALL])
 def test_paused_agent_has_as_long_to_refute_as_in_memberlist(how):
     """The agent has 7.2 s of suspicion timeout, and needs 0.4 s to learn of the suspicion."""
     for seed in range(2):

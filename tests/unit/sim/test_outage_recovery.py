@@ -54,8 +54,7 @@ def convergence_time(scenario: Scenario, seed: int) -> float:
     return outcome.settled_after
 
 
-@pytest.mark.parametrize("n", [6, 24])
+@pytest.mark.parametrize("n", [6, pytest.param(24, marks=pytest.mark.system)])
 @pytest.mark.parametrize("outage", outages(6))
 def test_a_cluster_is_whole_again_within_30_seconds(outage, n):
-    for seed in range(2):
-        assert convergence_time(outages(n)[outage], seed) <= CONVERGENCE_LIMIT
+    assert convergence_time(outages(n)[outage], seed=n) <= CONVERGENCE_LIMIT

@@ -10,8 +10,8 @@ from gossip.sim.scenario import read_scenario
 from gossip.sim.swarm import swarm
 from tests.unit.sim.harness import printed
 
-SWARM = range(100)
-"""The seeds that every test run tries, on small clusters. `gossip sim swarm` tries more and larger ones."""
+SWARM = [*range(12), *(pytest.param(seed, marks=pytest.mark.system) for seed in range(12, 100))]
+"""The seeds that the tests try, on small clusters. `gossip sim swarm` tries more and larger ones."""
 
 
 def run(text, **options):
@@ -83,6 +83,7 @@ def test_wire_encoding_does_not_change_the_trace(seed):
     assert ScenarioRun(scenario, wire=True).run().digest == ScenarioRun(scenario).run().digest
 
 
+@pytest.mark.system
 def test_trace_does_not_depend_on_pythonhashseed_or_the_process():
     script = (
         "from gossip.sim.swarm import swarm\nfrom gossip.sim.run import ScenarioRun\n"

@@ -3,8 +3,6 @@
 A failing sequence is shrunk and printed as a scenario file for `gossip sim run`.
 """
 
-import os
-
 from hypothesis import note, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -26,6 +24,7 @@ from gossip.sim.errors import InvariantViolationError
 from gossip.sim.network import Conditions
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario, read_scenario
+from tests.unit.properties.strategies import fewer_examples
 from tests.unit.sim.session import Session
 
 NODES = 4
@@ -33,7 +32,6 @@ NAMES = st.sampled_from([f"n{number}" for number in range(NODES)])
 MAY_LEAVE = st.sampled_from([f"n{number}" for number in range(1, NODES)])
 """The first seed never leaves, because nodes do not try to reconnect to a member that has left."""
 SIDES = st.sampled_from([("n0",), ("n3",), ("n0", "n1"), ("n2", "n3"), ("n0", "n3")])
-EXAMPLES = {"dev": 50, "ci": 200, "soak": 50_000}
 STEPS = 12
 
 
@@ -151,12 +149,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
 
 TestClusterMachine = ClusterMachine.TestCase
-TestClusterMachine.settings = settings(
-    max_examples=EXAMPLES.get(
-        os.environ.get("HYPOTHESIS_PROFILE", "ci" if os.environ.get("CI") else "dev"), 50
-    ),
-    stateful_step_count=STEPS,
-)
+TestClusterMachine.settings = settings(fewer_examples, stateful_step_count=STEPS)
 
 
 def test_saved_session_replays_with_the_same_trace():

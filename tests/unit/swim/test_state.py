@@ -407,6 +407,18 @@ def test_a_suspicion_of_an_older_incarnation_is_stale():
     assert rig.state("n1") is ALIVE
 
 
+def test_a_suspicion_of_an_older_incarnation_does_not_confirm_the_current_suspicion():
+    rig = make_rig(*OTHERS)
+    rig.receive(alive("n1", 5))
+    rig.suspect("n1", "n2", incarnation=5)
+    deadline = rig.node.deadlines.when(SuspicionEnds("n1"))
+    rig.suspect("n1", "n3", incarnation=4)
+    assert rig.node.deadlines.when(SuspicionEnds("n1")) == deadline
+    assert Suspect(5, "n1", "n2") in rig.queued()
+    rig.suspect("n1", "n3", incarnation=5)
+    assert rig.node.deadlines.when(SuspicionEnds("n1")) < deadline
+
+
 @pytest.mark.parametrize("reporter", ["n2", "n1"])
 def test_dead_and_left_members_cannot_be_suspected(reporter):
     rig = make_rig("n1", "n2")

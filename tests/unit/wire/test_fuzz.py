@@ -132,6 +132,7 @@ def test_mutated_datagrams_and_streams_raise_only_remote_protocol_error():
     assert accepted > GENERATED // 10
 
 
+@pytest.mark.system
 def test_generated_messages_keep_memory_bounded():
     rng = random.Random(7)
     source = generated(rng)
