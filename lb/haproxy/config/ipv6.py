@@ -11,7 +11,7 @@ from itertools import islice, takewhile
 from pathlib import Path
 
 from gossip.errors import os_reason
-from lb.haproxy.config.bind import Listener
+from lb.haproxy.config.bind import Listener, listeners
 
 _LISTEN = "0A"
 """The state of a listening socket in ``/proc/net/tcp``. The kernel lists these sockets first."""
@@ -33,9 +33,15 @@ def why_no_ipv6(ports: Iterable[int], configured: Collection[Listener]) -> dict[
     return {port: "another program listens there" for port in ports if port in taken - own}
 
 
-def ipv6_ports(listeners: Iterable[Listener]) -> set[int]:
-    """Return the ports of those `listeners` that have an IPv6 address."""
-    return {listener.port for listener in listeners if ":" in listener.host}
+def has_unusable_ipv6(content: bytes) -> bool:
+    """Return whether HAProxy cannot start with `content`, because an IPv6 port has become unavailable."""
+    configured = listeners(content)
+    return bool(why_no_ipv6(ipv6_ports(configured), configured))
+
+
+def ipv6_ports(addresses: Iterable[Listener]) -> set[int]:
+    """Return the ports of the IPv6 `addresses`."""
+    return {listener.port for listener in addresses if ":" in listener.host}
 
 
 def _listening_ports(table: str) -> set[int]:
