@@ -174,11 +174,13 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 @pytest.fixture
-def show(capsys: pytest.CaptureFixture[str]) -> Callable[[object], None]:
-    """Provide a function that prints a measurement, even if the test passes."""
+def show(request: pytest.FixtureRequest) -> Callable[[object], None]:
+    """Provide a function that adds a measurement to the summary at the end of the run."""
+    return lambda measurement: request.node.user_properties.append(("measurement", str(measurement)))
 
-    def write(measurement: object) -> None:
-        with capsys.disabled():
-            print(f"\n    {measurement}", flush=True)  # noqa: T201
 
-    return write
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    for report in terminalreporter.getreports(""):  # the reports of the tests' set-up and teardown
+        for name, value in getattr(report, "user_properties", ()):
+            if report.when == "teardown" and name == "measurement":
+                terminalreporter.write_line(f"{report.head_line}: {value}")
