@@ -29,8 +29,10 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
     Unless `detects_failures` is true, the agent's failure detector and streams outwait a busy machine.
     """
     swim = SwimConfig.local()
-    if not settings.pop("detects_failures", True):
-        swim = replace(swim, verifiers=0, suspicion_mult=int(PATIENCE), stream_timeout=PATIENCE)
+    if not settings.pop("detects_failures", False):
+        swim = replace(
+            swim, verifiers=0, suspicion_mult=int(PATIENCE), stream_timeout=SwimConfig.lan().stream_timeout
+        )
     observers = settings.pop("observers", ())
     panels = settings.pop("panels", ())
     config = AgentConfig(

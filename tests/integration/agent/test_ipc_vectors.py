@@ -3,6 +3,7 @@
 import json
 
 import msgpack
+import pytest
 import trio
 
 from tests.integration.agent.harness import (
@@ -103,6 +104,7 @@ def compare(name, expected, got):
             assert shape(given) == shape(wanted), name
 
 
+@pytest.mark.system
 async def test_recorded_sessions_get_equivalent_responses():
     settings = {"tags": {"role": "web", "idx": "1"}, "encrypt_key": KEY}
     peer_settings = {"tags": {"role": "web"}, "encrypt_key": KEY}

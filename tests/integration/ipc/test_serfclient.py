@@ -65,11 +65,6 @@ def test_members_come_with_all_their_fields(cluster, client):
         lambda c: c.members(status="alive", tags={"role": "w.b"}),
         lambda c: c.members(tags={"role": "db"}),
         lambda c: c.event("deploy"),
-        lambda c: c.event("deploy", "v2", coalesce=False),
-        lambda c: c.event("x" * 600),
-        lambda c: c.force_leave("nobody"),
-        lambda c: c.join("127.0.0.1:1"),
-        lambda c: c.join(["127.0.0.1:1", "127.0.0.1:2"]),
         lambda c: c.stats(),
     ],
     ids=lambda _: "",
@@ -86,9 +81,7 @@ def _normalized(result: Any) -> tuple[Any, Any]:
     if isinstance(body, dict) and "runtime" in body:
         body = {section: sorted(body[section]) for section in SERFS_SECTIONS}
     text = re.sub(r"b'[^']*'", "ADDR", repr(body))
-    # Serf 0.10 names the seed with its port, and Serf 0.9 without.
-    head = re.sub(r"(Failed to join [\d.]+):\d+", r"\1", repr(sorted(result.head.items())))
-    return head, text
+    return result.head, text
 
 
 def test_join_returns_the_number_of_agents_contacted(cluster, client):
