@@ -69,3 +69,7 @@ class DrainingBalancer(Balancer, Protocol):
         servers of other backends may be older.
         """
         ...
+
+    async def wait_while_quiet(self) -> None:
+        """Wait for some seconds while no request arrives and no server changes. It may return at once."""
+        ...

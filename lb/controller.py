@@ -8,8 +8,9 @@ The agent shares the event loop, and must keep answering its peers while thousan
 thread.
 """
 
+import math
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 import trio
@@ -19,7 +20,7 @@ from gossip.serf.effects import Effect
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
 from lb.offload import offload
-from lb.policy.decision import Change
+from lb.policy.decision import Change, PolicyPhase
 from lb.policy.dry_run import Forecast
 from lb.policy.health import HealthByServer
 from lb.policy.holds import HeldServers
@@ -34,6 +35,8 @@ EVENTS_PER_CHUNK = 2
 """Membership events that are read without a pause. One member can advertise more than 100 servers."""
 MAX_BACKLOG = 100_000
 """Beyond this many waiting events, `Controller.observe` reads the oldest, unless a thread is deciding."""
+REST_AFTER = 10.0
+"""Seconds after the last requested decision from which the health of a quiet balancer is polled rarely."""
 
 
 class DecisionTrigger:
@@ -42,6 +45,7 @@ class DecisionTrigger:
     def __init__(self) -> None:
         self._requested = trio.Event()
         self._completed = trio.Event()
+        self.requested_at = -math.inf
 
     def request(self) -> None:
         """Request a decision as soon as possible."""
@@ -55,6 +59,8 @@ class DecisionTrigger:
 
     def begin_decision(self) -> None:
         """Forget the earlier requests, because the decision that begins now serves them."""
+        if self._requested.is_set():
+            self.requested_at = trio.current_time()
         self._requested = trio.Event()
 
     async def end_decision(self, next_at: float) -> None:
@@ -63,6 +69,17 @@ class DecisionTrigger:
         self._completed = trio.Event()
         with trio.move_on_at(next_at):
             await self._requested.wait()
+
+    async def postpone(self, wait: Callable[[], Awaitable[None]]) -> None:
+        """Delay the next decision until `wait` returns, or until a decision is requested."""
+
+        async def end_after(event: Callable[[], Awaitable[None]]) -> None:
+            await event()
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(end_after, wait)
+            await end_after(self._requested.wait)
 
 
 class Controller:
@@ -182,6 +199,14 @@ class Controller:
             await self._decide(healths, answering)
             await self._pass_on()
             await self._trigger.end_decision(self._reconciler.next_deadline())
+            if self._is_resting():
+                await self._trigger.postpone(self._balancer.wait_while_quiet)
+
+    def _is_resting(self) -> bool:
+        """Return whether only a change in the balancer can change the decision, as during a long drain."""
+        last_change = max(self._trigger.requested_at, self.state_since)
+        is_observing = self._reconciler.state.phase is PolicyPhase.OBSERVE
+        return is_observing and trio.current_time() >= last_change + REST_AFTER
 
     async def _query_healths(self) -> HealthByServer:
         """Return the health of each server. With a hold, also have the operator's servers counted."""

@@ -78,6 +78,9 @@ class BalancerAdapter:
     async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Do nothing: a `Balancer` has no state beyond drained."""
 
+    async def wait_while_quiet(self) -> None:
+        """Return at once: a `Balancer` reports no activity."""
+
     async def _read_healths(self) -> Mapping[Server, Health]:
         start = trio.current_time()
         self._healths = await self._balancer.healths()

@@ -135,6 +135,10 @@ class HAProxyBalancer:
             states.invalidate()
         return replace(view, servers=servers)
 
+    async def wait_while_quiet(self) -> None:
+        """Wait while the shared poll shows no activity."""
+        await self._target.haproxy.observer.wait_while_quiet()
+
     def _complete(
         self, view: WorkerView, old_requests: Counter[ServerName], manual: Container[ServerName]
     ) -> dict[ServerName, ServerView]:

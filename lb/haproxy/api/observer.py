@@ -131,6 +131,11 @@ class WorkerObserver:
             self._intervals.remove(interval)
         return self.latest
 
+    async def wait_while_quiet(self) -> None:
+        """Return at once if the worker is active. Otherwise wait for activity, or for up to `QUIET_TIME`."""
+        if self.latest.taken_at > self._active_at + QUIET_TIME:
+            await self.next_view(IDLE_INTERVAL)
+
     def _is_newer(self, since: float, backends: Collection[str] | None) -> bool:
         if self._all_read_at > since:
             return True

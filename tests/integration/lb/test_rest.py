@@ -55,6 +55,7 @@ async def test_drained_server_causes_no_frequent_polls_and_stays_drained_after_a
 
     monkeypatch.setattr(CommandSocket, "ask", record)
     monkeypatch.setattr("lb.haproxy.api.observer.QUIET_TIME", IDLE_INTERVAL)
+    monkeypatch.setattr("lb.controller.REST_AFTER", IDLE_INTERVAL)
     monkeypatch.setattr("lb.haproxy.sync.worker_monitor.RELOAD_TIME", IDLE_INTERVAL)
     async with web_servers("a", "b") as ports, balancing(site) as scene:
         for name, port in ports.items():

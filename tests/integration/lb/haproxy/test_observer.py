@@ -142,7 +142,9 @@ async def test_callers_that_arrive_during_a_reading_share_the_next_one(tmp_path)
         assert worker.reads[ALL] <= 2
         worker.reads.clear()
         worker.status = "DRAIN"
-        assert not any(each.is_drained for each in (await worker.observer.view(newer_than=before)).servers.values())
+        assert not any(
+            each.is_drained for each in (await worker.observer.view(newer_than=before)).servers.values()
+        )
         assert all(each.is_drained for each in (await worker.observer.view()).servers.values())
         assert worker.reads == {ALL: 1}
 
@@ -158,3 +160,18 @@ async def test_view_of_some_backends_reads_only_those_unless_the_worker_is_new(t
         assert await drained() == {"b2"}
         worker.pid += 1
         assert await drained() == {"b1", "b2"}
+
+
+async def test_waiting_while_quiet_ends_with_the_first_poll_that_shows_activity(tmp_path, autojump_clock):
+    async def seconds_waited() -> float:
+        start = trio.current_time()
+        await worker.observer.wait_while_quiet()
+        return trio.current_time() - start
+
+    async with polled(tmp_path, 2) as worker:
+        worker.subscribe(IDLE_INTERVAL)
+        await trio.sleep(SETTLED)
+        await seconds_waited()
+        assert await seconds_waited() == QUIET_TIME
+        worker.status = "DOWN"
+        assert [await seconds_waited(), await seconds_waited()] == [IDLE_INTERVAL, 0]
