@@ -248,9 +248,10 @@ class _Deploy:
             steps.warn(warning)
 
     async def _drained_by_others(self) -> list[Target]:
+        drained: list[Target] = []
         with suppress(AgentLostError, Interrupted):
-            return list(await self._steps.held_by_others(self._steps.targets))
-        return []
+            drained += await self._steps.held_by_others(self._steps.targets)
+        return drained
 
     async def _clean_up(self, error: RolloutError) -> list[Target]:
         """End the hold, or leave it on the services that may be broken. Return the drained services."""

@@ -72,7 +72,7 @@ class FreshCheck:
 
 
 class ResponseCounts:
-    """Counts the responses of a deploy's servers and of their peers in one backend, from the first poll on."""
+    """Counts the responses of a deploy's servers and of their peers in one backend, since the first poll."""
 
     def __init__(self) -> None:
         self._own = self._peers = Responses()

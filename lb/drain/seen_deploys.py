@@ -21,6 +21,7 @@ class SeenDeploy:
         self.hold = hold
         self.backends: Collection[str] = ()
         self.seen_at = now
+        self.last_arrival = now  # when the latest deploy of its backends appeared
         self.was_found_failed = hold.phase is Phase.FAILED  # so the order of events is unknown
         self.cancellation = ""  # why the deploy is cancelled, if it is
         self.is_cancellable = False  # its host accepts a cancellation during the drain, too

@@ -20,7 +20,7 @@ from lb.drain.backend_hosts import Backend, Host, Snapshot, is_present
 from lb.drain.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 
 APPEAR_TIME = 5.0
-"""Seconds from the start of a deploy in which the deploys of unhealthy hosts may still appear."""
+"""Seconds after the latest deploy has appeared in which the deploys of unhealthy hosts may still follow."""
 PRIORITY_TIME = 15.0
 """Seconds without any started deploy after which unhealthy hosts no longer go first.
 
@@ -41,6 +41,8 @@ def turn_report(
     if deploy is None or len(own) < len(hosts) or not deploy.hold.is_in_progress:
         return Report(Verdict.PENDING, "the deploy has not arrived yet")
     deploy.is_cancellable = request.is_cancellable
+    arrivals = [other.seen_at for other in seen if not own.keys().isdisjoint(other.backends)]
+    deploy.last_arrival = max(deploy.last_arrival, *arrivals)
     deploy.unhealthy_in = {name for name, host in own.items() if host.condition.is_unhealthy}
     if failed := _failure_since_start(deploy, request, seen, snapshot):
         deploy.cancellation = deploy.cancellation or failure_text(failed)
@@ -115,7 +117,7 @@ def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> 
     if len(unavailable) < backend.limit:
         return Report(Verdict.YES)
     unhealthy = f"{backend.name} is unhealthy on {_names(unavailable)}"
-    if host.condition is Condition.HEALTHY and now < deploy.seen_at + APPEAR_TIME:
+    if host.condition is Condition.HEALTHY and now < deploy.last_arrival + APPEAR_TIME:
         return Report(Verdict.QUEUED, f"{unhealthy}: a deploy there would go first")
     return Report(Verdict.YES, warning=f"{unhealthy}, so this deploy exceeds max_unavailable")
 

@@ -1,45 +1,41 @@
 """A deploy loses no request if its programs are of different releases."""
 
-from pathlib import Path
-
 import pytest
 
 from tests.compat.versions import program_of
 from tests.support.agents import OURS
-from tests.support.deploy_site import DeploySite, deploy_site
+from tests.support.load import browsers
+from tests.support.site import TIMEOUT
 
-RELEASE = "432d58f"
-
-pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
-
-
-def deploy_under_load(site: DeploySite, name: str, client: tuple[str, ...]) -> str:
-    """Deploy on `name`, whose application fails every request while the command runs. Return the log."""
-    [application] = site.applications[name]
-    with site.under_load():
-        deploy = site.deploy(name, client=client).wait_for_command()
-        application.status = 500
-        assert application.is_idle()
-        application.status = 200
-        assert deploy.finish() == 0, deploy.log
-        application.wait_for_requests()
-    assert site.agents[name].members()[name].tags == {"svc.web": ":8001"}
-    return deploy.log
+pytestmark = [
+    pytest.mark.haproxy,
+    pytest.mark.timeout(300),
+    pytest.mark.needs("history"),
+    pytest.mark.parametrize("commit", ["432d58f", "2a400aa"]),
+]
 
 
-@pytest.mark.soak
-def test_hosts_with_released_programs_deploy_behind_a_current_balancer(tmp_path: Path) -> None:
-    released = program_of(RELEASE, tmp_path / "released")
-    with deploy_site(tmp_path) as site:
-        site.add("old", program=released)
-        site.add("new")
-        assert "lb-1: sends requests again" in deploy_under_load(site, "old", released)
-        assert "in rotation at lb-1" in deploy_under_load(site, "old", OURS)
-        assert "lb-1: sends requests again" in deploy_under_load(site, "new", released)
+def deploy_under_load(site, host, release, *options, client=OURS):
+    """Deploy on `host`, whose application is killed by the command. Return the log."""
+    site.wait_until_idle()
+    with site.load(browsers(30)) as load:
+        assert host.deploy(release, *options, client=client).wait(TIMEOUT) == 0, host.deploy_log(release)
+    assert not load.failures
+    return host.deploy_log(release)
 
 
-def test_a_current_host_deploys_behind_a_released_balancer(tmp_path: Path) -> None:
-    with deploy_site(tmp_path, program_of(RELEASE, tmp_path / "released", "lb")) as site:
-        site.add("web-1")
-        site.add("web-2")
-        assert "warning: lb-1: an earlier version" in deploy_under_load(site, "web-1", OURS)
+def test_hosts_with_released_programs_deploy_behind_a_current_balancer(site, tmp_path, commit):
+    released = program_of(commit, tmp_path / "released")
+    site.add_balancer()
+    old = site.add_host("old", {"service": None, "tag": "svc.web=8000"}, program=released)
+    new = site.add_host("new")
+    deploy_under_load(site, old, "v2", client=released)
+    assert "v3 of web deployed and in rotation at lb-1" in deploy_under_load(site, old, "v3", "--release=v3")
+    deploy_under_load(site, new, "v4", client=released)
+
+
+def test_a_current_host_deploys_a_named_release_behind_a_released_balancer(site, tmp_path, commit):
+    flags = {"health-check": None, "stats-bind": None} if commit == "432d58f" else {}
+    site.add_balancer(flags=flags, program=program_of(commit, tmp_path / "released", "lb"))
+    host, _ = site.add_hosts(2)
+    assert "warning: lb-1: an earlier version" in deploy_under_load(site, host, "v2", "--release=v2")

@@ -13,7 +13,7 @@ from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.atomic_file import replace_file
-from gossip.drain.holds import Hold, Phase, holds_in, with_holds
+from gossip.drain.holds import Phase, holds_in, with_holds
 from gossip.drain.releases import deploy_tags, release_tags
 
 MAX_BYTES = 4096

@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from gossip.agent.leave_drain import BUDGET, RETURN_TIME
+from gossip.agent.leave_drain import BUDGET, RESTART_TIME
 from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
@@ -169,4 +169,4 @@ async def test_a_load_balancer_that_does_not_return_costs_five_seconds_at_most(a
         await eventually(lambda: statuses(web)["lb"] == "left", "the balancer's leave")
         start = trio.current_time()
         await web.leave()
-        assert trio.current_time() - start <= RETURN_TIME
+        assert trio.current_time() - start <= RESTART_TIME

@@ -20,6 +20,7 @@ from gossip.drain.holds import Target
 
 ROOM = 1024 - 130 - 4 * 63
 """Bytes of a query that remain after its other fields, and the host names of a sender and 3 recipients."""
+LONG = {"gone_balancers": ("l" * 63,) * 4, "warning": "w" * 300, "check_headers": (("Host", "h" * 700),)}
 names = st.text("ab", min_size=1, max_size=63) | st.integers(0, 99).map(lambda number: f"{number:063}")
 counts = st.integers(0, 2**48)
 
@@ -46,6 +47,11 @@ def test_ordinary_messages_arrive_unchanged():
     assert decode(encode(report), Report) == report
 
 
+def test_a_request_that_cannot_be_shortened_keeps_its_targets():
+    request = HoldRequest(Question.TURN, "abc123", (Target("w" * 700),), known_failures=None)
+    assert decode(encode(request), HoldRequest) == request
+
+
 @given(
     st.sampled_from(Verdict),
     st.text(max_size=MAX_REASON) | st.just("\x01" * MAX_REASON),
@@ -53,7 +59,7 @@ def test_ordinary_messages_arrive_unchanged():
 )
 @example(Verdict.YES, "", {f"{number:063}": Counters() for number in range(MAX_BACKENDS)})
 def test_every_report_fits_and_keeps_its_verdict(verdict, reason, counters):
-    payload = encode(Report(verdict, reason, tuple(counters), 10**6, 1000, 1000, True, counters))
+    payload = encode(Report(verdict, reason, tuple(counters), 10**6, 1000, 1000, True, counters, **LONG))
     assert len(payload) <= ROOM
     report = decode(payload, Report)
     assert (report.verdict, report.requests, bool(report.counters)) == (verdict, 10**6, bool(counters))

@@ -1,9 +1,12 @@
 """Holds survive the round trip through tags, and rename exactly the services that they keep out."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in, with_holds
+from gossip.drain.releases import MAX_NAME, deploy_id, releases_in
+from gossip.errors import ConfigError
 
 TAGS = {"svc.web": ":8001 :8002", "svc.api": "9000", "role": "backend", "port": "80"}
 TARGETS = (Target("web"), Target("web", "8001"), Target("web", "[::1]:8002"), Target("api"), Target("@role"))
@@ -16,6 +19,7 @@ holds = st.builds(
     targets=st.lists(st.sampled_from(TARGETS), min_size=1, unique=True).map(tuple),
     claim=st.integers(1, 999),
     keeps_serving=st.booleans(),
+    reason=st.sampled_from(["", "it crashed"]),
 )
 hold_lists = st.lists(holds, max_size=3, unique_by=lambda hold: hold.id)
 
@@ -42,6 +46,24 @@ def test_a_tag_is_renamed_only_while_its_whole_service_is_out(written):
 def test_a_tag_that_is_not_a_hold_is_left_alone(words):
     tags = {"hold.x": " ".join(words)}
     assert with_holds(tags, []) == ({} if holds_in(tags) else tags)
+
+
+@pytest.mark.parametrize("name", ["v42", "1.2.3+build", "shop:main/a@b", "f" * MAX_NAME])
+def test_the_name_of_a_release_travels_in_the_id_of_its_deploy(name):
+    failed = Hold(deploy_id("abc123", name), Kind.DEPLOY, Phase.FAILED, 1, (Target("web"),))
+    assert releases_in(with_holds({"rel.web": "v1", "rel.api": "v1"}, [failed])) == {"web": name, "api": "v1"}
+    assert deploy_id("abc123", None) == "abc123"
+
+
+@pytest.mark.parametrize("name", ["", "a b", "a,b", "a=b", "<b>", "-v", "v1\n", "é", "f" * (MAX_NAME + 1)])
+def test_an_invalid_name_is_rejected_and_is_not_read_from_a_tag(name):
+    with pytest.raises(ConfigError, match="not a release name"):
+        deploy_id("abc123", name)
+    assert releases_in({"rel.web": name}) == {}
+
+
+def test_a_hold_of_an_unknown_kind_is_left_alone():
+    assert holds_in({"hold.x": "upgrade running 1 1 web"}) == []
 
 
 @given(holds)

@@ -36,6 +36,32 @@ def test_a_release_that_fails_as_often_as_its_peers_passes(good, bad, peers):
     assert not is_clearly_worse(Counters(good + bad, bad, (good + bad) * peers, bad * peers))
 
 
+@pytest.mark.parametrize(
+    ("total", "in_flight", "is_over", "is_rejected"),
+    [
+        (Counters(0, 0, 20), 3, True, True),
+        (Counters(0, 0, 20), 3, False, False),
+        (Counters(0, 0, 20), 2, True, False),
+        (Counters(0, 0, 19), 3, True, False),
+        (Counters(1, 0, 20), 3, True, False),
+    ],
+)
+def test_a_release_that_responds_to_nothing_is_rejected_at_the_end(total, in_flight, is_over, is_rejected):
+    soak = soak_of(Counters())
+    soak.add({"lb": Report(Verdict.YES, requests=in_flight, counters={"web": total})})
+    assert bool(soak.rejection(is_over=is_over)) is is_rejected
+
+
+def test_a_few_errors_prolong_a_soak_and_reject_only_if_they_are_most_of_the_responses():
+    for total, is_rejected in (
+        (Counters(40, 2, 40), False),
+        (Counters(2, 2, 4), True),
+        (Counters(2, 2, 4, 4), False),
+    ):
+        soak = soak_of(Counters(), total)
+        assert (soak.needs_more(), bool(soak.final_rejection())) == (True, is_rejected)
+
+
 def test_errors_of_the_previous_release_do_not_count():
     assert soak_of(Counters(90, 90, 90, 0), Counters(190, 90, 190, 0)).totals == {
         "web": Counters(100, 0, 100)

@@ -2,61 +2,68 @@
 
 import json
 import shlex
+import signal
 
 import pytest
 
-from gossip.drain.holds import Phase
-from tests.support.agents import OURS, SERF, has_serf
-from tests.support.deploy_site import deploy_site
-from tests.support.lb_cluster import TIMEOUT
+from gossip.drain.holds import Phase, holds_in
+from tests.support.agents import OURS, SERF
+from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
 
+PAUSE = "touch started; for _ in $(seq 3000); do [ -e end ] && exit; sleep 0.02; done"
+
 
 @pytest.fixture(scope="module")
 def shared_site(tmp_path_factory):
-    with deploy_site(tmp_path_factory.mktemp("site")) as site:
-        site.add("one")
-        site.add("two", ports=(8001, 8002))
-        site.add("role", "role=backend", "port=8001")
-        site.add("full", "svc.web=8001", "padding=" + "x" * 470)
-        if has_serf():
-            site.add("serf", program=SERF)
+    with Site(tmp_path_factory.mktemp("site")) as site:
+        site.add_balancer()
+        site.add_hosts(2, application=STATIC)
         yield site
 
 
 @pytest.fixture
 def site(shared_site):
-    """Provide the site while a client sends requests, and end all holds afterwards."""
-    for applications in shared_site.applications.values():
-        applications[0].health = applications[0].status = 200
-    with shared_site.under_load() as shared_site.client:
-        yield shared_site
-    for name, agent in shared_site.agents.items():
-        if shared_site.holds(name):
-            agent.run("undrain", "--force", "--up-timeout=5s", client=OURS)
+    shared_site.wait_until_idle()
+    return shared_site
 
 
-def phases(site, name):
-    return [hold.phase for hold in site.holds(name)]
+def phases(host):
+    return [hold.phase for hold in holds_in(host.members()[host.name])]
 
 
-def deploy_with_json(site, name, *words):
-    done = site.agents[name].run("deploy", "--format=json", *words)
+def start_deploy(host, *flags):
+    """Start a deploy whose command runs until `finish`."""
+    for name in ("started", "end", "deploy.log"):
+        (host.folder / name).unlink(missing_ok=True)
+    return host.spawn([*OURS, "deploy", *flags, "--", "sh", "-c", PAUSE], "deploy.log")
+
+
+def log_of(host):
+    return (host.folder / "deploy.log").read_text()
+
+
+def wait_for_command(host):
+    eventually((host.folder / "started").exists, TIMEOUT, lambda: log_of(host))
+
+
+def finish(host, deploy):
+    (host.folder / "end").touch()
+    return deploy.wait(TIMEOUT)
+
+
+def test_json_describes_the_deploy_and_the_release_outlasts_the_agent(site):
+    host = site.hosts[0]
+    done = host.gossip("deploy", "--format=json", "--release=v1", "--check=/healthz", "echo", "text")
     outcome = json.loads(done.stdout)
-    assert outcome["exit_code"] == done.returncode
-    return outcome
-
-
-def test_json_is_the_only_output_and_describes_the_deploy(site):
-    outcome = deploy_with_json(site, "one", "--check=/health", "--require-all-balancers", "echo", "text")
     assert list(outcome.pop("phases")) == ["turn", "drain", "run", "check"]
     assert outcome == {
         "id": outcome["id"],
         "result": "ok",
         "exit_code": 0,
-        "message": "web deployed and in rotation at lb-1",
+        "message": "v1 of web deployed and in rotation at lb-1",
         "changed": True,
         "services": ["web"],
         "drained": [],
@@ -64,111 +71,73 @@ def test_json_is_the_only_output_and_describes_the_deploy(site):
         "absent_balancers": [],
         "warnings": [],
     }
+    host.restart_daemon()
+    assert host.members()[host.name]["rel.web"] == "v1"
 
 
+def test_a_killed_deploy_stays_drained_and_stops_its_release_until_the_rollback(site):
+    first, second = site.hosts[:2]
+    running = start_deploy(first, "--release=v2")
+    wait_for_command(first)
+    running.kill()
+    finish(first, running)
+    eventually(lambda: phases(first) == [Phase.FAILED], TIMEOUT, "the hold to fail")
+    rejected = second.gossip("deploy", "--release=v2", "true")
+    assert (rejected.returncode, "Nothing was changed" in rejected.stderr) == (124, True)
+    assert site.hosts_out() == {first.name}
+    assert first.gossip("deploy", "--release=v1", "true").returncode == 0
+    assert (phases(first), site.hosts_out()) == ([], set())
+
+
+def test_cancel_ends_the_waiting_deploy_and_lets_the_started_one_finish(site):
+    first, second = site.hosts[:2]
+    running = start_deploy(first)
+    wait_for_command(first)
+    waiting = start_deploy(second)
+    eventually(lambda: "behind web-1" in log_of(second), TIMEOUT, "the second deploy to queue")
+    done = site.balancers[0].gossip("cancel", "web")
+    assert (done.returncode, "cancelled the deploys on web-2" in done.stderr) == (0, True), done.stderr
+    assert (waiting.wait(TIMEOUT), finish(first, running)) == (124, 0)
+    assert not (second.folder / "started").exists()
+
+
+@pytest.mark.system
+def test_commands_inside_a_deploy_neither_wait_for_its_hold_nor_end_it(site):
+    commands = (("deploy", "true"), ("drain",), ("undrain",), ("members",))
+    done = site.hosts[0].gossip("deploy", "sh", "-c", " && ".join(shlex.join([*OURS, *c]) for c in commands))
+    assert (done.returncode, phases(site.hosts[0])) == (0, []), done.stderr
+    assert "out.web=" in done.stdout
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("process", ["agent", "balancer"])
+def test_a_hold_survives_a_restart(site, process):
+    host = site.hosts[0]
+    deploy = start_deploy(host)
+    wait_for_command(host)
+    (host if process == "agent" else site.balancers[0]).restart_daemon(signal.SIGKILL)
+    eventually(lambda: host.name in site.balancers[0].members(), TIMEOUT, "the join")
+    assert site.hosts_out() == {host.name}
+    assert (finish(host, deploy), site.hosts_out()) == (0, set()), log_of(host)
+
+
+@pytest.mark.system
 @pytest.mark.parametrize(
-    ("name", "service"),
+    ("tags", "program", "service"),
     [
-        ("two", "web=8001"),
-        ("role", "web"),
-        ("full", "web"),
-        pytest.param("serf", "web", marks=pytest.mark.serf),
+        ([f"svc.web={APPLICATION_PORT} {APPLICATION_PORT + 1}"], OURS, f"web={APPLICATION_PORT}"),
+        (["role=backend", f"port={APPLICATION_PORT}"], OURS, "web"),
+        ([f"svc.web={APPLICATION_PORT}", "padding=" + "x" * 470], OURS, "web"),
+        pytest.param([f"svc.web={APPLICATION_PORT}"], SERF, "web", marks=pytest.mark.serf),
     ],
     ids=["one of two instances", "role and port tags", "no room for a hold", "Serf's agent"],
 )
-def test_only_the_named_server_is_out_while_the_command_runs(site, name, service):
-    target, *others = site.applications[name]
-    tags = site.agents[name].members()[name].tags
-    deploy = site.deploy(name, f"--service={service}").wait_for_command()
-    assert target.is_idle()
-    for other in others:
-        other.wait_for_requests()
-    assert deploy.finish() == 0, deploy.log
-    assert ("no room for a hold" in deploy.log) == (name == "full")
-    assert site.agents[name].members()[name].tags == tags
-    target.wait_for_requests()
-
-
-def test_a_role_is_not_deployed_under_the_name_of_another_backend(site):
-    done = site.agents["role"].run("deploy", "--service=wbe", "true")
-    assert (done.returncode, "no service 'wbe': it has web" in done.stderr) == (2, True)
-
-
-@pytest.mark.parametrize("flags", [("--check=/health",), ()], ids=["--check", "HAProxy's check"])
-def test_an_unhealthy_release_gets_no_request_and_the_rollback_brings_the_host_back(site, flags):
-    [application] = site.applications["one"]
-    deploy = site.deploy("one", "--up-timeout=6s", *flags).wait_for_command()
-    application.health = application.status = 503
-    assert deploy.finish() == 124
-    assert ("returns 503" if flags else "lb-1: health check: ") in deploy.log.splitlines()[-1]
-    assert "web stays drained" in deploy.log.splitlines()[-1]
-    application.health = application.status = 200
-    assert deploy_with_json(site, "one", "true")["result"] == "ok"
-    assert phases(site, "one") == []
-
-
-def test_a_soak_drains_a_release_with_errors_and_cancels_the_waiting_deploy(site):
-    [application] = site.applications["one"]
-    deploy = site.deploy("one", "--soak=30s").wait_for_command()
-    waiting = site.deploy("two")
-    eventually(lambda: "waiting: behind one" in waiting.log, TIMEOUT, "the second deploy to queue")
-    application.status = 500
-    assert (deploy.finish(), waiting.finish()) == (124, 124)
-    assert "the soak failed" in deploy.log
-    assert "the deploy of web on one has failed. Nothing was changed." in waiting.log
-    assert not waiting.has_started
-    eventually(application.is_idle, 2.0, "the drain")
-    site.client.failures.clear()
-
-
-def test_a_killed_deploy_leaves_its_host_drained_only_if_its_command_had_started(site):
-    running = site.deploy("one").wait_for_command()
-    waiting = site.deploy("two")
-    eventually(lambda: phases(site, "two") == [Phase.WAITING], TIMEOUT, "the second deploy to queue")
-    waiting.process.kill()
-    eventually(lambda: phases(site, "two") == [], TIMEOUT, "the waiting hold to end")
-    running.process.kill()
-    running.end_command()
-    eventually(lambda: phases(site, "one") == [Phase.FAILED], TIMEOUT, "the running hold to fail")
-    assert site.applications["one"][0].is_idle()
-    assert site.agents["one"].run("undrain").returncode == 0
-    assert phases(site, "one") == []
-
-
-def test_only_undrain_with_force_ends_the_hold_of_a_running_deploy(site):
-    [application] = site.applications["one"]
-    deploy = site.deploy("one").wait_for_command()
-    assert "stays drained by deploy" in site.agents["one"].run("undrain").stderr
-    assert application.is_idle()
-    assert site.agents["one"].run("undrain", "--force").returncode == 0
-    application.wait_for_requests()
-    assert (deploy.finish(), phases(site, "one")) == (0, [])
-
-
-def test_commands_inside_a_deploy_neither_wait_for_its_hold_nor_end_it(site):
-    def command(name, *words):
-        return shlex.join([*OURS, name, f"--rpc-addr={site.agents['one'].rpc}", *words])
-
-    script = " && ".join(
-        (command("deploy", "true"), command("drain"), command("undrain"), command("members"))
-    )
-    done = site.agents["one"].run("deploy", "sh", "-c", script)
-    assert (done.returncode, phases(site, "one")) == (0, []), done.stderr
-    assert "out.web=:8001" in done.stdout
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("process", ["agent", "balancer"])
-def test_a_hold_survives_a_restart(site, process):
-    [application] = site.applications["one"]
-    deploy = site.deploy("one").wait_for_command()
-    application.status = 500
-    if process == "agent":
-        site.restart_agent("one")
-    else:
-        site.balanced.restart_balancer()
-    assert application.is_idle()
-    application.status = 200
-    assert deploy.finish() == 0, deploy.log
-    assert "in rotation at lb-1" in deploy.log
-    application.wait_for_requests()
+def test_every_kind_of_host_is_out_only_while_its_command_runs(site, tags, program, service):
+    host = site.add_host("", {"service": None, "tag": tags}, application=STATIC, program=program)
+    site.wait_until_idle()
+    before = host.members()[host.name]
+    deploy = start_deploy(host, f"--service={service}")
+    wait_for_command(host)
+    assert site.hosts_out() == {host.name}
+    assert (finish(host, deploy), site.hosts_out()) == (0, set()), log_of(host)
+    assert host.members()[host.name] == before

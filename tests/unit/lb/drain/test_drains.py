@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest, Question, Verdict
 from gossip.drain.holds import Phase, Target
+from gossip.serf.effects import MemberLeft
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.messages import Alive
@@ -121,6 +122,7 @@ def test_invalid_and_excess_queries_are_ignored(monkeypatch):
     balancer = Balancer()
     balancer.send("a", hold_query.NAME, b"{")
     balancer.send("a", "another query", b"")
+    balancer.queries.observe([MemberLeft(balancer.rig.node.member("a"))], balancer.now)
     assert balancer.queries.is_empty
     for name in "ab":
         balancer.send(name, hold_query.NAME, hold_query.encode(HoldRequest(Question.SERVERS, "x", ())))

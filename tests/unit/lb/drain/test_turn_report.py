@@ -131,6 +131,10 @@ def test_a_healthy_host_waits_for_deploys_to_appear_on_hosts_that_are_out_and_th
     balancer = Balancer()
     balancer.show("b", DOWN)
     assert (balancer.turn("a").verdict, balancer.turn("a").ahead) == (QUEUED, 0)
+    balancer.wait(APPEAR_TIME - 1)
+    balancer.hold("c", Phase.WAITING)
+    balancer.wait(1)
+    assert balancer.turn("a").verdict is QUEUED, "the runner is still starting deploys"
     report = lasting_turn(balancer, "a")
     assert report.verdict is YES
     assert report.warning == "web is unhealthy on b, so this deploy exceeds max_unavailable"

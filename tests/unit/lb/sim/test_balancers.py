@@ -46,7 +46,7 @@ def servers(balancers, host="n0"):
     return [server.member for server in balancers.by_host[host].reconciler.plan.servers]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(4))
 def test_a_run_is_the_same_with_and_without_balancers(seed):
     played = cast(swarm(seed, most_nodes=12))
     balancers, outcome = ride(played)

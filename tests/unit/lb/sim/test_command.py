@@ -31,6 +31,7 @@ def test_a_run_reports_swaps(scenario, capsys):
     assert "swaps 3, later undone 1, backends emptied by failures alone 0, " in capsys.readouterr().out
 
 
+@pytest.mark.system
 def test_swarm_reports_swaps_per_run_and_in_total(capsys):
     assert gossip_lb(["sim", "swarm", "--seeds", "0..4", "--most-nodes", "6"]) == DONE
     out = capsys.readouterr().out
@@ -40,6 +41,7 @@ def test_swarm_reports_swaps_per_run_and_in_total(capsys):
     assert "5 seeds: every rule held, every core agreed" in out
 
 
+@pytest.mark.system
 def test_parallel_jobs_give_the_same_results(capsys):
     outputs = []
     for jobs in ("1", "2"):

@@ -11,6 +11,8 @@ from gossip.sim.scenario import Scenario
 from lb.sim.fleet import BalancerFleet
 from lb.sim.roles import BACKEND, BALANCER
 
+pytestmark = pytest.mark.system
+
 AT = 20.0
 """Seconds after the start by which all servers are configured."""
 

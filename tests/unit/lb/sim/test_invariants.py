@@ -28,13 +28,14 @@ def play(scenario):
     return trial.run().failure, balancers
 
 
-@pytest.mark.parametrize("seed", [*SEEDS, *FOUND])
+@pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.system) for seed in FOUND)])
 def test_no_request_fails_on_a_generated_site(seed):
     failure, balancers = play(generate(seed, 64))
     assert failure is None, failure.detail
     assert balancers.counts()["requests"] > 200
 
 
+@pytest.mark.system
 def test_availability_invariant_fails_if_the_last_server_may_be_drained(monkeypatch):
     def drain_all(servers, view, _min_backends, _now):
         stops = {server.key: drain_reason(server, view) for server in servers}
