@@ -68,6 +68,9 @@ class Prometheus:
     def firing(self) -> set[str]:
         return {alert["labels"]["alertname"] for alert in self.ask("alerts")["alerts"]}
 
+    def wait_for(self, *alerts: str) -> None:
+        eventually(lambda: set(alerts) <= self.firing(), TIMEOUT, str(alerts))
+
     def stop(self) -> None:
         self._process.kill()
         self._process.wait()
@@ -101,8 +104,13 @@ def test_stray_errors_raise_no_alert_and_a_third_of_the_requests_failing_does(pr
         assert "requests are failing" not in site.balancers[0].log()
         site.hosts[0].fail_requests(1)
         start = time.monotonic()
-        eventually(lambda: "GossipRequestsFailing" in prometheus.firing(), TIMEOUT, "the alert")
+        prometheus.wait_for("GossipRequestsFailing")
         show(f"GossipRequestsFailing fired after {time.monotonic() - start:.1f} s")
+
+
+def test_alerts_fire_for_a_killed_agent_and_for_the_delayed_removal_of_its_server(prometheus, site):
+    site.hosts[1].kill_daemon()
+    prometheus.wait_for("GossipMemberFailed", "GossipChangeHeld")
 
 
 def dashboard() -> list[tuple[str, str]]:
@@ -122,20 +130,15 @@ def test_every_query_of_the_dashboard_returns_data(prometheus, site):
         eventually(lambda: not missing(), TIMEOUT, lambda: f"data for {missing()}")
 
 
-def test_alerts_fire_for_failures_of_members_deploys_and_servers(prometheus, site):
-    def wait_for(*alerts: str) -> None:
-        eventually(lambda: set(alerts) <= prometheus.firing(), TIMEOUT, str(alerts))
-
-    site.hosts[1].kill_daemon()
-    wait_for("GossipMemberFailed", "GossipChangeHeld")
+def test_alerts_fire_for_a_failed_deploy_and_for_servers_that_are_down(prometheus, site):
     assert site.hosts[2].gossip("tags", "--set", "hold.a:v43=deploy failed 1 1 web").returncode == 0
-    wait_for("GossipDeployFailed", "GossipReleaseStopped")
+    prometheus.wait_for("GossipDeployFailed", "GossipReleaseStopped")
     assert "GossipBackendDown" not in prometheus.firing()
     site.hosts[0].signal_application(signal.SIGKILL)
-    wait_for("GossipServersDown")
+    prometheus.wait_for("GossipServersDown")
     for host in site.hosts:
         host.signal_application(signal.SIGKILL)
-    wait_for("GossipBackendDown")
+    prometheus.wait_for("GossipBackendDown")
 
 
 def test_promtool_accepts_the_rules_and_the_configuration():
