@@ -9,11 +9,12 @@ which file a worker has loaded. The digest is computed with the digest fields bl
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
+from functools import lru_cache
 from importlib.resources import files
 from traceback import walk_tb
 from typing import Protocol
 
-from jinja2 import StrictUndefined, TemplateError, TemplateSyntaxError, Undefined
+from jinja2 import StrictUndefined, Template, TemplateError, TemplateSyntaxError, Undefined
 from jinja2.sandbox import SandboxedEnvironment
 from markupsafe import Markup
 from msgspec import Struct, to_builtins
@@ -265,20 +266,8 @@ class Renderer:
         """Compile `template`, or the built-in template if it is None."""
         text = default_template() if template is None else template
         _check_support(config, text)
-        environment = SandboxedEnvironment(
-            undefined=StrictUndefined,
-            # HTML escaping means nothing to HAProxy. `finalize` rejects unsafe values instead.
-            autoescape=False,
-            trim_blocks=True,
-            lstrip_blocks=True,
-            keep_trailing_newline=True,
-            finalize=refuse_unsafe,
-        )
         self.config, self._text, self.host = config, text, host
-        try:
-            self._template = environment.from_string(text)
-        except TemplateSyntaxError as error:
-            raise ConfigError(f"cannot read the template: line {error.lineno}: {error.message}") from error
+        self._template = _compile(text)
 
     def with_https(self, https: Https | None) -> "Renderer":
         """Return a renderer with the same template and settings that serves `https`.
@@ -402,6 +391,23 @@ class Renderer:
             rules += config.https.rules()
         binds = tuple(with_ipv6(binds, self.host.ipv6_ports))
         return {"name": name, "binds": binds, "backend": frontend.backend, "rules": tuple(rules)}
+
+
+@lru_cache(maxsize=2)  # compiling blocks for tens of milliseconds, and each new certificate makes a renderer
+def _compile(text: str) -> Template:
+    environment = SandboxedEnvironment(
+        undefined=StrictUndefined,
+        # HTML escaping means nothing to HAProxy. `finalize` rejects unsafe values instead.
+        autoescape=False,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+        finalize=refuse_unsafe,
+    )
+    try:
+        return environment.from_string(text)
+    except TemplateSyntaxError as error:
+        raise ConfigError(f"cannot read the template: line {error.lineno}: {error.message}") from error
 
 
 def with_routes(config: RenderConfig, routes: Sequence[Route]) -> RenderConfig:

@@ -411,4 +411,5 @@ async def test_a_port_includes_ipv6_unless_another_program_has_it(
     # The existing haproxy.cfg now has an address that HAProxy cannot bind.
     with socket.create_server(("::1", site.port), family=socket.AF_INET6):
         async with balancing(site, listen=listen):
-            await eventually_async(lambda: accepts_connections(HOST, site.port))
+            assert f"[::]:{site.port}" not in site.config.read_text()
+            await until_status(200, site.port, SHOP)

@@ -124,7 +124,7 @@ def test_http_health_check_can_be_configured():
 
 def test_sticky_cookie_can_be_configured():
     text = render(sticky_cookie="SRV").content.decode()
-    assert "    cookie SRV insert indirect nocache httponly dynamic\n" in text
+    assert "    cookie SRV_web insert indirect nocache httponly dynamic\n" in text
 
 
 def test_stats_password_is_written_literally():
