@@ -1,9 +1,10 @@
 # Deploys a new version to one host at a time, without dropping requests:
-#   ansible-playbook -i INVENTORY deploy/ansible/rolling.yaml -e service=shop -e check=/health
+#   ansible-playbook -i INVENTORY deploy/ansible/rolling.yaml -e service=shop -e release=v42 -e check=/health
 # The play stops at the first host on which the deploy fails.
 #
 # service  The name of the service. For a host with the tags role and port, the name of its backend.
 # unit     The systemd unit to restart. The default is the name of the service.
+# release  The name of the new version, by which a bad release stops itself. Optional.
 # check    A path that must respond with 2xx or 3xx before the host gets traffic. Optional.
 - hosts: web
   serial: 1
@@ -12,5 +13,6 @@
     - name: Replace {{ service }} while no load balancer uses this host
       ansible.builtin.command: >-
         gossip deploy --service {{ service | quote }}
+        {% if release is defined %}--release {{ release | quote }}{% endif %}
         {% if check is defined %}--check {{ check | quote }}{% endif %}
         -- systemctl restart {{ unit | default(service) | quote }}

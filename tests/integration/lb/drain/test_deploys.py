@@ -3,6 +3,7 @@
 import json
 import shlex
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -99,6 +100,19 @@ def test_cancel_ends_the_waiting_deploy_and_lets_the_started_one_finish(site):
     assert (done.returncode, "cancelled the deploys on web-2" in done.stderr) == (0, True), done.stderr
     assert (waiting.wait(TIMEOUT), finish(first, running)) == (124, 0)
     assert not (second.folder / "started").exists()
+
+
+@pytest.mark.system
+def test_the_manuals_recipes_for_the_host_list_and_for_a_command_that_hangs(site):
+    manual = (Path(__file__).parents[4] / "docs/howto/deploy.md").read_text().splitlines()
+    recipe = next(line for line in manual if line.startswith("gossip members")).replace("shop", "web")
+    first, balancer = site.hosts[0], site.balancers[0]
+    assert first.gossip("drain").returncode == 0
+    balancer.run("sh", "-c", recipe.replace("gossip", shlex.join(OURS), 1))
+    assert first.gossip("undrain").returncode == 0
+    assert set((balancer.folder / "hosts").read_text().split()) == {host.address for host in site.hosts}
+    done = first.gossip("deploy", "--", "timeout", "--kill-after", "10", "0.1", "sleep", "600")
+    assert (done.returncode, phases(first)) == (124, [])
 
 
 @pytest.mark.system
