@@ -22,12 +22,13 @@ from lb.decision_log import DecisionLog
 from lb.offload import offload
 from lb.policy.decision import Change, PolicyPhase
 from lb.policy.dry_run import Forecast
-from lb.policy.health import HealthByServer
+from lb.policy.health import Health, HealthByServer
 from lb.policy.holds import HeldServers
 from lb.policy.observations import events_to_keep
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
 from lb.policy.reconciler import PlanStep, Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
+from lb.policy.view import Servers
 from lb.probes import MAX_CONNECTS, find_accepting
 
 MAX_REASON_CHANGES = 5
@@ -212,9 +213,13 @@ class Controller:
         """Return the health of each server. With a hold, also have the operator's servers counted."""
         start = trio.current_time()
         healths = await self._balancer.healths()
-        if self._reconciler.has_holds:
+        is_first = self._held is None
+        if self._reconciler.has_holds or is_first:
             view = await self._balancer.view(newer_than=start)
-            self._reconciler.note_servers({} if view is None else view.servers)
+            servers = {} if view is None else view.servers
+            self._reconciler.note_servers(servers)
+            if is_first:  # the balancer has no plan yet, so `healths` lacks the servers of the previous run
+                healths = {**_healthy(self._reconciler.plan, servers), **healths}
         return {server.key: health for server, health in healths.items()}
 
     def _addresses_to_probe(self, registrations: Sequence[Registration]) -> list[tuple[str, int]]:
@@ -255,6 +260,12 @@ class Controller:
         if plan != self._applied:
             await self._balancer.apply(plan.because(self._reason, self._settled_in))
             self._applied = plan
+
+
+def _healthy(plan: Plan, servers: Servers) -> dict[Server, Health]:
+    """Return the health of the servers of `plan` that pass their health checks."""
+    found = ((server, servers.get(server.full_name)) for server in plan.servers)
+    return {s: view.health for s, view in found if view and view.health.is_up and view.address == s.address}
 
 
 def _describe(changes: Sequence[Change]) -> str:

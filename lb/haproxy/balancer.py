@@ -45,6 +45,7 @@ class HAProxyBalancer:
         self._healths: Mapping[Server, Health] = {}
         self._config: ParsedConfig | None = None  # the configuration that was last requested
         self._held = HeldServers()
+        target.admin_states.keep_drains_until_decided()
 
     @property
     def servers(self) -> Mapping[ServerName, Server]:

@@ -34,7 +34,7 @@ from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file
-from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.offload import offload
 from lb.policy.view import ServerName, Servers, WorkerView
 
@@ -201,14 +201,13 @@ class HAProxy:
             self.truncate_state_file()
         return LoadResult(trio.current_time() - start, worker)
 
-    async def confirm(self, config: ParsedConfig | bytes, deadline: float) -> None:
+    async def confirm(self, config: ParsedConfig, deadline: float) -> None:
         """Wait until the worker reports the digest and the servers of `config`.
 
         Raises:
             ReloadError: the worker still differs at `deadline` (on Trio's clock). The message describes the
                 difference.
         """
-        config = parse_config(config) if isinstance(config, bytes) else config
         while mismatch := await self.describe_mismatch(config):
             if trio.current_time() >= deadline:
                 raise ReloadError(f"the running haproxy does not have the new configuration: {mismatch}")

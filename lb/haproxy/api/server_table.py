@@ -143,9 +143,7 @@ class TableReader:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
         last, events = self._table, self._events
-        asked = None if backends is None or last is None else sorted(self._stale.union(backends))
-        if asked and (len(asked) > MAX_PARTIAL_BACKENDS or not all(map(is_safe_name, asked))):
-            asked = None
+        asked = self._backends_to_ask(backends)
         commands = [COMMAND] if asked is None else [f"{COMMAND} {backend}" for backend in asked]
         timeout = max(TABLE_TIMEOUT, self._socket.timeout) if commands else None
         line = ";".join(("show info", *map(digest_command, variables), *commands))
@@ -165,6 +163,13 @@ class TableReader:
         elif commands:  # it is unknown whether this response or the other event is newer
             self._note_stale(asked)
         return table
+
+    def _backends_to_ask(self, backends: Collection[str] | None) -> list[str] | None:
+        """Return the backends of a partial read, or None if a full read is needed."""
+        if backends is None or self._table is None:
+            return None
+        asked = sorted(self._stale.union(backends))
+        return asked if len(asked) <= MAX_PARTIAL_BACKENDS and all(map(is_safe_name, asked)) else None
 
     def _note_stale(self, backends: Iterable[str] | None) -> None:
         self._events += 1

@@ -81,6 +81,7 @@ class AdminStates:
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf
         self._is_reloading = False
+        self._awaits_decision = False
         self._stale = trio.Event()
 
     @property
@@ -93,10 +94,14 @@ class AdminStates:
         """Whether the worker had a server at the last poll that should get no new requests."""
         return not self.drained.isdisjoint(self._present or ())
 
+    def keep_drains_until_decided(self) -> None:
+        """Keep the drains of the previous run of gossip-lb until `drain` or `disable` is called."""
+        self._awaits_decision = True
+
     def drain(self, servers: Iterable[ServerName]) -> None:
         """Drain exactly these servers of the plan, in this worker and in every later one."""
         with self._noticing_changes():
-            self._drained = frozenset(servers)
+            self._drained, self._awaits_decision = frozenset(servers), False
 
     @property
     def disabled(self) -> frozenset[ServerName]:
@@ -112,7 +117,7 @@ class AdminStates:
         if a previous run of gossip-lb has put them there.
         """
         self._disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
-        self._undecided = frozenset(undecided)
+        self._undecided, self._awaits_decision = frozenset(undecided), False
         self.invalidate()
 
     async def _to_disable(self, record: WorkerRecord) -> set[ServerName]:
@@ -205,9 +210,10 @@ class AdminStates:
             self._saved = None if is_new_worker else self._saved
             known = self._with_recent_states(before) if is_new_worker else before
             to_disable = await self._to_disable(before)
-            states = notable_states(known, snapshot, self.drained | to_disable)
+            to_drain = self.drained.union(before.drained if self._awaits_decision else ())
+            states = notable_states(known, snapshot, to_drain | to_disable)
             appeared = self._appeared(states, is_new_worker=is_new_worker)
-            commands, after = required_commands(known, states, self.drained, appeared, to_disable)
+            commands, after = required_commands(known, states, to_drain, appeared, to_disable)
             if not snapshot.is_current({name.backend for name in commands}):
                 continue  # a command could undo a state that an operator has set since the last full read
             after = self._with_possible_states(before, after)

@@ -14,7 +14,6 @@ from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.policy.view import Traffic
-from tests.integration.lb.drain.responder_harness import STICKY
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Gate, web_servers
 from tests.support.waiting import eventually_async
@@ -22,6 +21,10 @@ from tests.support.waiting import eventually_async
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 A = ServerName("web", "a")
+STICKY = {
+    "    balance {{ backend.balance }}\n": "    balance roundrobin\n    cookie SRV insert indirect nocache\n",
+    "}} check\n": "}} check cookie {{ server.name }}\n",
+}
 AGENT_RUNNING, AGENT_ENABLED = 0x01, 0x04
 
 

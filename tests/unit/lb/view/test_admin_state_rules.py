@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerName
-from lb.haproxy.sync.admin_state_rules import initial_states, required_commands
+from lb.haproxy.sync.admin_state_rules import initial_states, notable_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
+from tests.unit.lb.view.test_servers_state import row, worker
 
 A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
 READY, DRAIN, MAINT = AdminState.READY, AdminState.DRAIN, AdminState.MAINT
@@ -147,3 +148,9 @@ def test_a_state_for_a_hold_never_becomes_an_operators_even_if_commands_are_lost
             assert observed == {
                 n: MAINT if n in disabled else DRAIN if n in drained else READY for n in NAMES
             }
+
+
+def test_only_servers_that_are_ready_and_unrecorded_need_no_decision():
+    table = worker(row("a", "::1", 1), row("b", "::1", 2, admin=8), row("c", "::1", 3))
+    assert notable_states(WorkerRecord(), table, ()) == {B: DRAIN}
+    assert notable_states(WorkerRecord(drained=(A,)), table, {C}) == {A: READY, B: DRAIN, C: READY}
