@@ -98,8 +98,8 @@ soak-haproxy:
 	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
 
 bench bench-dense bench-guard: $(VENV)/ready peers
-bench:  ## ours beside Serf in the same run, into docs/results.md (15 min at most, idle machine)
-	$(BIN)/python -m benchmarks.comparison $@
+bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (10 min, idle machine)
+	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
 bench-dense:  ## the same with up to 300 agents on this machine (15 min, at most 25)
 	$(BIN)/python -m benchmarks.comparison $@ --minutes 25

@@ -4,15 +4,16 @@ from contextlib import suppress
 
 import msgspec
 
-from gossip.errors import ConfigError
+from gossip.errors import ConfigError, RemoteProtocolError
 from lb.config_loader import load_lb_config
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import parse_processes
-from lb.haproxy.api.servers_state import describe_difference, parse_servers
+from lb.haproxy.api.servers_state import parse_table
 from lb.haproxy.api.state_file import build_state_file
-from lb.haproxy.config import bind, parser
+from lb.haproxy.config import bind
 from lb.haproxy.config.managed_block import blank_managed_lines, remove_managed_blocks, unmark_blocks
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.files.edit_backup import compare
 from lb.haproxy.files.history import LOG_NAME, History
@@ -27,7 +28,8 @@ from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried
 from lb.operator_drain.store import DrainRecord, decode_records
 from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
-from lb.state_files import DamagedError, decode
+from lb.state_files.directory import Directory, SwapError
+from lb.state_files.state_file import StateFile
 from tests.fuzz.agent import folder, written
 from tests.fuzz.corpus import stored
 from tests.fuzz.target import target
@@ -76,10 +78,8 @@ timeout_server = "30s"
 @target(seeds=lambda: stored("lb-*/haproxy.cfg"))
 def haproxy_cfg(data: bytes) -> None:
     """Parse a haproxy.cfg, whether generated or written by hand."""
-    for read in (parser.configured_servers, parser.weights, bind.listeners):
-        read(data)
-    parser.embedded_digest(data)
-    parser.is_unedited_generated(data)
+    parse_config(data)
+    bind.listeners(data)
     import_settings(data, "/run/haproxy.sock")
     compare(b"global\n", data)
 
@@ -96,16 +96,16 @@ def owned_cfg(data: bytes) -> None:
     content = renderer.render(plan).content
     assert remove_managed_blocks(content) == renderer.base
     renderer.inspect(content, plan)
-    find_change(data, content)
+    find_change(parse_config(data), parse_config(content))
 
 
 @target(HAProxyError, seeds=lambda: [STATE])
 def server_states(data: bytes) -> None:
     """Parse HAProxy's response to ``show servers state``."""
     table = data.decode(errors="replace")
-    rows = parse_servers(table)
-    describe_difference([row.address for row in rows[1:]], rows)
-    build_state_file(table, data, data)
+    parse_table(table)
+    config = parse_config(data)
+    build_state_file(table, config, config, {})
 
 
 @target(HAProxyError, seeds=lambda: [PROCESSES])
@@ -137,12 +137,13 @@ def last_members(data: bytes) -> None:
 )
 def small_files(data: bytes) -> None:
     """Parse the JSON state files: worker record, freeze, admin states, start parameters and drains."""
+    path = written(".lb.state", data)
     for kind in (WorkerRecord, Freeze, States, Start, tuple[DrainRecord, ...]):
-        with suppress(DamagedError):
-            decode(data, kind)
+        with suppress(SwapError):
+            StateFile(Directory(path.parent), path.name, kind).load()
 
 
-@target(DamagedError, seeds=lambda: [msgspec.msgpack.encode((DrainRecord(b"web-1", True, 1),))])
+@target(RemoteProtocolError, seeds=lambda: [msgspec.msgpack.encode((DrainRecord(b"web-1", True, 1),))])
 def drains(data: bytes) -> None:
     """Parse the list of drained servers that another load balancer sends."""
     decode_records(data)

@@ -68,6 +68,7 @@ class Http:
         method: str = "GET",
         path: str = "/",
         *,
+        host: str = HOST_NAME,
         port: int = HTTP_PORT,
         tls: ssl.SSLContext | None = None,
         keep_alive: bool = False,
@@ -78,7 +79,7 @@ class Http:
         """Without `cookies`, each request comes from one of `USERS`, who keep the cookies that they get."""
         self._method, self._path, self._port, self._tls = method, path, port, tls
         self._keep_alive, self._slow_share, self._upload_seconds = keep_alive, slow_share, upload_seconds
-        self._cookies = cookies
+        self._host, self._cookies = host, cookies
         self._idle: list[tuple[str, trio.abc.Stream]] = []
 
     async def __call__(self, load: Load, exchange: Exchange) -> None:
@@ -109,7 +110,7 @@ class Http:
         self, stream: trio.abc.Stream, http: h11.Connection, path: str, cookies: Mapping[str, str]
     ) -> None:
         chunks = [b"x" * 100] * (16 if self._upload_seconds else self._method == "POST")
-        headers = [("host", HOST_NAME), ("content-length", str(100 * len(chunks)))]
+        headers = [("host", self._host), ("content-length", str(100 * len(chunks)))]
         headers += [("cookie", f"{name}={value}") for name, value in cookies.items()]
         if not self._keep_alive:
             headers.append(("connection", "close"))

@@ -1,23 +1,17 @@
 """Docker gives the address of a removed container to the next one. No request reaches the wrong service."""
 
 import json
-import logging
-import threading
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.containers.engine import BASES, ComposeSite, Images
-from tests.support.agents import OURS, agents
-from tests.support.lb_cluster import balanced_site
+from tests.support.load import Http, Traffic
+from tests.support.site import Site
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.haproxy, pytest.mark.timeout(900)]
-log = logging.getLogger(__name__)
 
 SERVICES = ("shop", "admin", "blog")
 UNLABELLED = "internal"
@@ -50,71 +44,31 @@ def write_project(folder: Path, network: str, first: int) -> str:
     return str(file)
 
 
-def responder(host: str, service: str) -> str | None:
-    """Return the name of the application that answers a request for `service`, or None after an error."""
-    connection = HTTPConnection(host, 8080, timeout=10)
-    try:
-        connection.request("GET", "/", headers={"Host": f"{service}.example.com"})
-        response = connection.getresponse()
-        return response.read().decode() if response.status == 200 else None
-    except (OSError, HTTPException):
-        return None
-    finally:
-        connection.close()
-
-
-@contextmanager
-def load(host: str) -> Iterator[Counter[tuple[str, str | None]]]:
-    """Send requests to every service, and count the responses by requested and responding service."""
-    counts = {service: Counter[tuple[str, str | None]]() for service in SERVICES}
-    total, stopped = Counter[tuple[str, str | None]](), threading.Event()
-
-    def send(service: str) -> None:
-        while not stopped.wait(0.02):
-            counts[service][service, responder(host, service)] += 1
-
-    clients = [threading.Thread(target=send, args=(service,)) for service in SERVICES]
-    for client in clients:
-        client.start()
-    try:
-        yield total
-    finally:
-        stopped.set()
-        for client, service in zip(clients, SERVICES, strict=True):
-            client.join()
-            total.update(counts[service])
-
-
 @pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=pytest.mark.soak)])
 def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
     rounds: int, images: Images, standalone_network: str, tmp_path: Path
 ) -> None:
     routes = "".join(f'"{name}.example.com" = "{name}"\n' for name in SERVICES)
-    (tmp_path / "lb.toml").write_text(f"[lb.routes]\n{routes}")
     project = ComposeSite(
         f"{standalone_network}-reuse", images, [write_project(tmp_path, standalone_network, 0)]
     )
-    flags: dict[str, str | None] = {"lb-config": str(tmp_path / "lb.toml")}
-    with balanced_site(tmp_path, flags=flags) as site, agents(tmp_path) as cluster, project:
-        host = f"{site.block}.1"
-        cluster.start(
-            OURS, "docker-host", "--docker", f"--docker-network={standalone_network}", f"--retry-join={host}"
-        )
+    traffic = [Traffic(name, 40, Http(host=f"{name}.example.com")) for name in SERVICES]
+    with Site(tmp_path) as site, project:
+        site.add_balancer(f"[lb.routes]\n{routes}", {"health-check": None})
+        flags = {"service": None, "docker": True, "docker-network": standalone_network}
+        site.add_host("docker-host", flags, application=None)
 
-        def start_project() -> str:
-            project.up()
-            eventually(
-                lambda: all(responder(host, name) == name for name in SERVICES), what="all services respond"
-            )
-            return project.container(SERVICES[0]).address
+        def responding() -> set[str]:
+            return {exchange.kind for exchange in load.wait_for(10) if not exchange.problem}
 
-        addresses = {start_project()}
-        with load(host) as responses:
-            for number in range(1, rounds + 1):
+        addresses = set()
+        with site.load(traffic, timeout=10) as load:
+            for number in range(rounds + 1):
                 project.compose("down")
                 write_project(tmp_path, standalone_network, number)
-                addresses.add(start_project())
-    log.info("responses by requested and responding service: %s", dict(responses))
+                project.up()
+                eventually(lambda: responding() == set(SERVICES), what="all services respond")
+                addresses.add(project.container(SERVICES[0]).address)
+    responses = Counter((each.kind, each.body.decode()) for each in load.exchanges if not each.problem)
     assert len(addresses) > 1, "Docker gave every service its old address"
-    assert {pair: count for pair, count in responses.items() if pair[1] not in (pair[0], None)} == {}
-    assert all(responses[name, name] for name in SERVICES)
+    assert responses.keys() == {(name, name) for name in SERVICES}, responses
