@@ -4,7 +4,8 @@ import pytest
 
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from lb.policy.health import Health
-from lb.policy.holds import HeldServers
+from lb.policy.holds import HeldServers, release_of
+from lb.policy.plan import PlanConfig
 from lb.policy.reconciler import UNSEEN_HOLD_TIME
 from lb.policy.view import ServerName, ServerView, Traffic
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
@@ -100,3 +101,8 @@ def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its
     decisions.begin(node(), 0.0)
     assert names(decisions.held(1.0).unknown) == {("web-1", 80)}
     assert decisions.held(UNSEEN_HOLD_TIME) == HeldServers()
+
+
+def test_release_of_a_backend_is_that_of_its_service():
+    tags = WEB | {"svc.api": "81", "rel.web": "v2"}
+    assert [release_of(backend, tags, PlanConfig()) for backend in ("web", "api")] == ["v2", ""]
