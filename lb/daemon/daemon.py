@@ -37,6 +37,7 @@ from lb.daemon.supervision import make_supervisor, stop_haproxy
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.ipv6 import has_unusable_ipv6
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
@@ -221,6 +222,8 @@ class Daemon:
         Save a copy of damaged content.
         """
         found = read_from_disk(self._file)
+        if found.origin is FileOrigin.OURS and not self._applier.freeze:
+            return has_unusable_ipv6(found.content or b"")  # otherwise HAProxy could not start
         if found.origin is not FileOrigin.REPAIRED or found.content is None:
             return found.content is None
         if self._config.on_foreign_edit is OnForeignEdit.HOLD or self._applier.freeze:
