@@ -47,7 +47,7 @@ def picture(results: Results) -> str:
 
 def _heading(peer: str) -> Iterator[str]:
     yield _text(16, 28, "Time until the last member knows", 'font-size="17" font-weight="bold"')
-    yield _text(16, 48, "A dot is the median, and its line ends at the worst case.", f'fill="{GREY}"')
+    yield _text(16, 48, "Dots and numbers are medians. A line ends at the worst case.", f'fill="{GREY}"')
     yield _text(LEFT - 16, TOP - 8, "members", f'fill="{GREY}" text-anchor="end"')
     for x, name, colour in ((RIGHT - 130, "gossip", OURS), (RIGHT - 50, peer, PEER)):
         yield f'<circle cx="{x}" cy="24" r="5" fill="{colour}"/>'

@@ -31,6 +31,8 @@ def select(plan: Sequence[Turn], acts: Collection[str], sizes: Sequence[int]) ->
         kept = tuple(act for act in each.trial.acts if not acts or act in acts or act in PREPARATIONS)
         if set(kept) <= set(PREPARATIONS):
             continue
+        if "together" in each.trial.acts and "together" not in kept:
+            kept = ("gently", *kept)  # the agents must still be started
         selected += [Turn(Trial(size, kept), each.only_ours) for size in sizes or [each.trial.agents]]
     return list(dict.fromkeys(selected)) if sizes else selected
 

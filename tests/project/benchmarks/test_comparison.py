@@ -93,6 +93,7 @@ def test_picture_labels_the_medians_of_convergence_and_omits_other_figures():
 
 def test_selection_keeps_the_preparations_and_runs_once_per_size():
     assert select(PLANS["bench"], ["quarter"], [16, 48]) == [turn(n, "gently calm quarter") for n in (16, 48)]
+    assert select(PLANS["bench"], ["busy"], []) == [turn(32, "gently calm calm busy")]
 
 
 def test_samples_of_an_aborted_run_can_be_loaded(tmp_path):
