@@ -142,6 +142,7 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
         ('[lb]\nerror_page_503 = "503.html"', "use the absolute path"),
         ('[lb]\nproxy_protocol_from = ["all"]', "proxy_protocol_from: 'all' is not an address"),
         ("[lb.haproxy]\nwritten_keys = []", "unknown key"),
+        ('[lb.backend.web]\nmaintenance_page = "down.html"', "use the absolute path"),
         ("[lb.backend.db]\ntcp_listen = []", "tcp_listen is empty"),
         ('[lb.backend.db]\ntcp_listen = ["5432"]', "tcp_listen '5432': write it like"),
         ('[lb.backend.db]\ntcp_listen = ["10.0.0.1:80"]', "both use port 80"),
@@ -200,6 +201,10 @@ def test_trusted_proxies_without_https_is_a_warning() -> None:
         ({"listen": ()}, "listen is empty"),
         ({"acme_thumbprint": "short"}, "expected 43"),
         ({"redirect_port": 70000}, "redirect_port"),
+        ({"redirect_port": 443, "redirect": False}, "redirect"),
+        ({"hsts_max_age": "a year"}, "hsts_max_age"),
+        ({"hsts_include_subdomains": True}, "hsts_max_age"),
+        ({"retired_hosts": ("a.example", "a b")}, "retired_hosts"),
         ({"acme_account": "/account", "acme_thumbprint": "a" * 43}, "both given"),
     ],
 )
@@ -214,6 +219,15 @@ def test_a_challenge_is_answered_before_there_is_a_certificate():
     assert is_https_line(rule)
     assert not is_https_line("http-request deny")
     assert not list(Https(HttpsSettings(certificates="/c"), "/list").rules())
+
+
+@pytest.mark.parametrize(("subdomains", "policy"), [(False, "86400"), (True, "86400; includeSubDomains")])
+def test_hsts_is_sent_without_a_redirect(subdomains, policy):
+    https = HttpsSettings(
+        certificates="/c", redirect=False, hsts_max_age="1d", hsts_include_subdomains=subdomains
+    )
+    [rule] = Https(https, "/list", ("a.example",)).rules()
+    assert f'"max-age={policy}"' in rule
 
 
 def test_the_operators_own_forwardfor_is_not_repeated():
