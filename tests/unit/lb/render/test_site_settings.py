@@ -130,7 +130,7 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ('[lb]\nbackend = "web"', "to name the backends, set backends"),
+        ('[lb.backend]\nweb = "a"', "to name the backends, set backends"),
         ("[lb.backend.wbe]", "there is no backend 'wbe'"),
         ('[lb.backend.web]\nhealthcheck = "/"', "'web': unknown key 'healthcheck'"),
         ("[lb.backend.web]\ntimeout_server = 5", "timeout_server: expected str, got int"),
@@ -280,7 +280,8 @@ def test_a_page_stays_one_word_of_one_line(text: str, path: str) -> None:
 
 
 def test_only_addresses_without_a_host_include_ipv6(tmp_path: Path) -> None:
-    text = '[lb]\n[[lb.haproxy.frontends]]\nbinds = [":80", "0.0.0.0:81", "*:82 accept-proxy", ":83 id 1", ":84"]\n'
+    binds = [":80", "0.0.0.0:81", "*:82 accept-proxy", ":83 id 1", ":84"]
+    text = f"[[lb.haproxy.frontends]]\nbinds = {binds}\n"
     config = load(tmp_path, text + '[lb.backend.db]\ntcp_listen = [":85"]')
     renderer = Renderer(config.render, None, HostFacts(frozenset((80, 81, 82, 83, 85))))
     lines = parse_config(renderer.render(sample(config.plan())).content).other_lines
