@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lb.haproxy.config.certificate_paths import find_references
+from lb.haproxy.config.certificate_paths import companions, find_references, list_entries
 from lb.haproxy.config.includes import IncludedFile
 
 
@@ -16,6 +16,9 @@ from lb.haproxy.config.includes import IncludedFile
         ("global\n default-path config", "server a b:1 ssl crt a.pem", ["/etc/haproxy/a.pem"]),
         ("global\n setenv A /a", 'bind :443 ssl crt "$A/x" crt "${B}/y" crt "$UNKNOWN"', ["/a/x", "/b/y"]),
         ("crt-store s\n crt-base /c\n key-base /k\n load crt a key b", "bind :1 crt @s/a", ["/c/a", "/k/b"]),
+        ("global\n default-path parent", "bind :443 ssl default-crt a.pem", ["/etc/a.pem"]),
+        ("global\n default-path origin /o", "default-server ssl crt a.pem", ["/o/a.pem"]),
+        ("crt-store s\n crt-base /c", "bind :443 ssl crt a.pem", ["/cwd/a.pem"]),
         ("", "http-request set-header crt /a.pem", []),
     ],
 )
@@ -23,3 +26,13 @@ def test_paths_are_resolved_as_in_haproxy(above, line, expected):
     texts = {"/etc/haproxy/a.cfg": above, "/etc/haproxy/b.cfg": f"listen web\n {line}"}
     files = [IncludedFile(Path(name), text.encode()) for name, text in texts.items()]
     assert [str(found.path) for found in find_references(files, Path("/cwd"), {"B": "/b"})] == expected
+
+
+def test_crt_list_names_files_relative_to_the_crt_base():
+    content = b"# comment\n\na.pem [alpn h2] a.example\n/b.pem\n@store/c\n"
+    assert list_entries(content, Path("/base")) == [Path("/base/a.pem"), Path("/b.pem")]
+
+
+def test_keys_and_bundles_belong_to_a_certificate():
+    names = {path.name for path in companions(Path("/a.pem"))}
+    assert names >= {"a.pem", "a.pem.key", "a.key", "a.pem.rsa", "a.pem.ecdsa", "a.pem.ecdsa.key"}

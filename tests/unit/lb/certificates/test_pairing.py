@@ -150,7 +150,17 @@ def damaged_rsa_key(number: str) -> bytes:
     return der.replace(right, wrong)
 
 
+def signed_with_sha1() -> bytes:
+    """Return a certificate and its key. The library refuses to sign with SHA-1, so the OID is replaced."""
+    issued = issue(HOST, issuer=authority("RSA", ROOT_CA, key=rsa_key()))
+    pkcs1 = bytes.fromhex("2a864886f70d0101")
+    return (
+        ssl.DER_cert_to_PEM_cert(issued.der.replace(pkcs1 + b"\x0b", pkcs1 + b"\x05")).encode() + issued.key
+    )
+
+
 BAD_FILES = {
+    "SHA-1": signed_with_sha1,
     "incomplete": lambda: SHOP.combined[:-40],
     "not in PEM format": lambda: b"<html>",
     "key is missing": lambda: SHOP.chain,
