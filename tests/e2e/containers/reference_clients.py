@@ -4,21 +4,17 @@ import http.client
 import select
 import socket
 import ssl
-import threading
-import time
-from collections.abc import Iterator, Mapping
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
-from http import HTTPStatus
+from collections.abc import Mapping
+from contextlib import closing
 
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, Event, Request, TextMessage
 
+from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import NotReadyError
 
 TIMEOUT = 10.0
 RATE = 100
-CLIENTS = 20
 
 
 class Browser:
@@ -40,7 +36,15 @@ class Browser:
         """Request the home page on a new connection, and return the status and the body."""
         with closing(http.client.HTTPConnection(host)) as connection:
             connection.sock = self.connect(host, tls=tls)
-            return _get(connection, headers)
+            connection.request("GET", "/", headers=dict(headers))
+            with connection.getresponse() as response:
+                return response.status, response.read().decode().strip()
+
+    def load(self, *, tls: bool = True) -> Load:
+        """Return a load of `RATE` requests per second to the shop. Half of them reuse connections."""
+        options = {"port": 443, "tls": self._context} if tls else {"port": 80}
+        kinds = {"new": Http(**options), "reused": Http(keep_alive=True, **options)}
+        return Load([self.address], [Traffic(kind, RATE / 2, send) for kind, send in kinds.items()], TIMEOUT)
 
     def own_address(self) -> str:
         """Return the address from which this browser connects."""
@@ -53,10 +57,14 @@ class Browser:
             return connection.getpeercert(binary_form=True)
 
 
-def _get(connection: http.client.HTTPConnection, headers: Mapping[str, str] = {}) -> tuple[int, str]:
-    connection.request("GET", "/", headers=dict(headers))
-    with connection.getresponse() as response:
-        return response.status, response.read().decode().strip()
+def ping_redis(address: str) -> bytes:
+    """Return the reply to Redis's PING command."""
+    try:
+        with socket.create_connection((address, 6379), TIMEOUT) as connection:
+            connection.sendall(b"PING\r\n")
+            return connection.recv(100)
+    except OSError as error:
+        raise NotReadyError(repr(error)) from error
 
 
 class WebSocket:
@@ -86,40 +94,3 @@ class WebSocket:
         while (reply := next(self._protocol.events(), None)) is None:
             self._protocol.receive_data(self._socket.recv(4096) or None)
         return reply
-
-
-@contextmanager
-def load(browser: Browser, host: str) -> Iterator[list[str]]:
-    """Send `RATE` requests per second, and yield a list with each result: "200", another status or an error.
-
-    Half of the clients keep their connections open. A client starts with HTTP, and changes to HTTPS when it
-    is redirected. No request is retried.
-    """
-    results: list[str] = []
-    stopped = threading.Event()
-
-    def visit(number: int) -> None:
-        due, tls = time.monotonic() + number / RATE, False
-        with closing(http.client.HTTPConnection(host)) as connection:
-            while not stopped.wait(max(due - time.monotonic(), 0)):
-                try:
-                    connection.sock = connection.sock or browser.connect(host, tls=tls)
-                    result = str(_get(connection)[0])
-                except (OSError, NotReadyError, http.client.HTTPException) as error:
-                    result = repr(error)
-                if number % 2 or result != "200":
-                    connection.close()
-                if result == str(HTTPStatus.PERMANENT_REDIRECT.value) and not tls:
-                    tls = True
-                else:
-                    results.append(result)
-                    due += CLIENTS / RATE
-
-    with ThreadPoolExecutor(CLIENTS) as pool:
-        clients = [pool.submit(visit, number) for number in range(CLIENTS)]
-        try:
-            yield results
-        finally:
-            stopped.set()
-    for client in clients:
-        client.result()

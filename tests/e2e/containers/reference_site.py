@@ -1,4 +1,4 @@
-"""Sets up the reference site by running the commands of the tutorial and of the page about HTTPS.
+"""Sets up the reference site by running the commands of the manual.
 
 The hosts are bare systemd hosts in a network without an outside route. Pebble, the test server of
 Let's Encrypt, runs in the same network, and certbot's cli.ini names Pebble as its only ACME server.
@@ -8,21 +8,24 @@ import json
 import re
 import shlex
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from ipaddress import ip_interface
 from pathlib import Path
-from textwrap import dedent
+from random import SystemRandom
 
-from tests.e2e.containers.engine import docker
+from tests.e2e.containers.engine import PROJECT_LABEL, docker
 from tests.e2e.containers.hosts import Host, Hosts
 from tests.e2e.containers.package_harness import FOLDER, run_readme_commands
 from tests.e2e.containers.reference_clients import Browser
+from tests.e2e.https.manual import API, HAPROXY, HTTPS, SHOP, TUTORIAL, TWO_BALANCERS, blocks
 from tests.support.certificates import issue
-from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
-SHOP, API, BLOG = "shop.example.com", "api.example.com", "blog.example.com"
-TUTORIAL, HTTPS = "tutorial.md", "howto/https.md"
+BLOG = "blog.example.com"
+FLOATING_HOST = 200
+"""The host part of the floating addresses. Docker numbers its containers from 2."""
 LIVE = f"/etc/letsencrypt/live/{SHOP}"
 PEBBLE_PORTS = {"pebble": 14000, "pebble-staging": 14001}
 CERTBOT_SETTINGS = """
@@ -36,10 +39,19 @@ no-random-sleep-on-renew = true
 """
 
 
-def blocks(page: str, heading: str) -> list[str]:
-    """Return the code blocks between a heading of a page in docs/ and the next heading."""
-    section = re.split(r"\n##+ ", (ROOT / "docs" / page).read_text().partition(f"## {heading}\n")[2])[0]
-    return [dedent(block) for block in re.findall(r"```\w+\n(.*?) *```", section, re.DOTALL)]
+@contextmanager
+def dual_stack_hosts(name: str, image: str) -> Iterator[Hosts]:
+    """Yield a launcher for hosts in a new network that has IPv4 and IPv6, and no outside route."""
+    subnet = f"fd00:{SystemRandom().randrange(1, 2**16):x}::/64"
+    label = f"{PROJECT_LABEL}={name}"
+    docker("network", "create", "--internal", "--ipv6", "--subnet", subnet, "--label", label, name)
+    made = Hosts(name, image)
+    try:
+        yield made
+    finally:
+        if made.all:
+            docker("rm", "-f", "-v", *(host.id for host in made.all))
+        docker("network", "rm", name)
 
 
 def in_parallel(action: Callable[..., object], items: Iterable[object]) -> list:
@@ -97,9 +109,9 @@ class ReferenceSite:
         """Make Pebble resolve the site's host names to `balancer`, and to no other load balancer."""
         self._pebble.write("/etc/hosts", f"127.0.0.1 localhost\n{balancer.address} {SHOP} {API} {BLOG}\n")
 
-    def browser(self, balancer: Host) -> Browser:
-        """Return a client of `balancer` that trusts Pebble's certificates."""
-        return Browser(balancer.address, self._root)
+    def browser(self, target: Host | str) -> Browser:
+        """Return a client of a load balancer or an address. The client trusts Pebble's certificates."""
+        return Browser(target if isinstance(target, str) else target.address, self._root)
 
     def start_shop(self) -> None:
         """Follow the tutorial until both hosts are in rotation."""
@@ -131,10 +143,12 @@ class ReferenceSite:
 
     def configure_https(self) -> None:
         """Follow the page about HTTPS up to the first order."""
-        _, register, settings, apply, _ = blocks(HTTPS, "Get certificates from Let's Encrypt")
+        _, register, settings, apply, challenge, _ = blocks(HTTPS, "Get certificates from Let's Encrypt")
         type_on([self.balancer], register, "rm /etc/gossip/lb.toml", append("/etc/gossip/lb.toml", settings))
         type_on([self.balancer], apply)
         eventually(lambda: healthy_servers(self.balancer) == 4, what="both applications are UP")
+        local = f"{challenge.strip()} --connect-to ::127.0.0.1: || true"
+        eventually(lambda: self.balancer.sh(local).startswith("test."), what="challenges are answered")
 
     def order_certificate(self) -> None:
         """Order the first load balancer's certificate."""
@@ -142,12 +156,41 @@ class ReferenceSite:
 
     def add_balancer(self) -> Host:
         """Set up a second load balancer with its own certificate, and return it."""
-        install, start, order = blocks(HTTPS, "Use several load balancers")
+        account, order = blocks(HTTPS, "Use several load balancers")
+        install, join, start, _ = blocks(TWO_BALANCERS, "Add the second load balancer")
         second = self._boot("lb-2")
-        type_on([second], install, start)
-        eventually(lambda: healthy_servers(second) == 4, what="the second load balancer has all servers")
+        type_on([second], account, install, join, start)
+        expected = healthy_servers(self.balancer)
+        eventually(
+            lambda: healthy_servers(second) == expected, what="the second load balancer has all servers"
+        )
         type_on([second], order)
         return second
+
+    def start_redis(self) -> None:
+        """Run Redis on the first application host, and offer it on a port of the load balancer."""
+        # The floating address is not on both load balancers, so they listen on all addresses.
+        table = blocks(HAPROXY, "Serve a TCP service")[0].replace("10.0.0.5", "")
+        type_on(
+            self.webs[:1],
+            "systemd-run -u redis redis-server --bind 0.0.0.0 --protected-mode no --dir /tmp",
+            "sed -i 's/ }/, redis = 6379 }/' /etc/gossip/agent.toml",
+            "systemctl reload gossip-agent",
+        )
+        type_on([self.balancer], append("/etc/gossip/lb.toml", table), "systemctl reload gossip-lb")
+        eventually(lambda: healthy_servers(self.balancer) == 5, what="Redis is UP")
+
+    def share_address(self, balancers: list[Host]) -> list[str]:
+        """Start keepalived, and return the floating IPv4 and IPv6 addresses."""
+        install, values, start = blocks(TWO_BALANCERS, "Share a floating address")
+        addresses = []
+        own = self.balancer.sh("ip -brief address show eth0 scope global").split()[2:]
+        for example, interface in zip(("192.0.2.100/24", "2001:db8::100/64"), own, strict=True):
+            network = ip_interface(interface).network
+            addresses.append(str(network[FLOATING_HOST]))
+            values = values.replace(example, f"{addresses[-1]}/{network.prefixlen}")
+        type_on(balancers, install, append("/etc/keepalived/site.conf", values), start)
+        return addresses
 
     def serves_newest_certificate(self, balancer: Host) -> Callable[[], bool]:
         """Return a check of whether `balancer` serves the certificate that its certbot has saved last."""
