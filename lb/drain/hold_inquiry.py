@@ -152,10 +152,10 @@ class HoldInquiry:
         views = snapshot.servers
         if not subject.backends:
             return Report(Verdict.NOT_MINE, subject.rejections)
+        if views is None:  # not even a turn can be given, because every host would seem healthy
+            return Report(Verdict.PENDING, "the proxy does not respond")
         if request.question is Question.TURN:
             return turn_report(self.member, request, subject.backends, self._seen, snapshot)
-        if views is None:
-            return Report(Verdict.PENDING, "the proxy does not respond")
         if request.question is Question.SERVERS:
             # The servers of a backend are checked alike, and this host's may not be configured yet.
             checked = (view for name, view in views.items() if name.backend == subject.backends[0])

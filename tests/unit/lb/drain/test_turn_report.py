@@ -140,6 +140,13 @@ def test_a_healthy_host_waits_for_deploys_to_appear_on_hosts_that_are_out_and_th
     assert report.warning == "web is unhealthy on b, so this deploy exceeds max_unavailable"
 
 
+def test_no_turn_is_given_while_the_health_of_the_hosts_is_unknown():
+    balancer = Balancer()
+    balancer.hold("a", Phase.CLAIMING)
+    balancer.views = None
+    assert balancer.turn("a").verdict is PENDING
+
+
 def test_a_host_that_is_out_lowers_the_limit():
     balancer = Balancer(4, max_unavailable="2")
     balancer.show("c", DOWN)
