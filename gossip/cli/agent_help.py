@@ -2,6 +2,10 @@
 
 from gossip.cli.help import UNLISTED, OptionGroups
 
+COMMON_AGENT_OPTIONS = (
+    *("retry_join", "services", "docker", "encrypt_file", "node_name", "bind", "advertise"),
+    *("tags", "http", "log_level", "config_files", "print_config"),
+)
 CLUSTER_OPTIONS: OptionGroups = {
     "Joining a cluster": ("retry_join", "start_join", "node_name", "bind", "advertise", "interface"),
     "Encryption": ("encrypt_file", "encrypt_key", "keyring_file"),

@@ -45,7 +45,7 @@ class SettingsCommand(SerfCommand):
     """A command whose flags are settings.
 
     `settings` returns the options, which come before the command's other parameters. `without_flag` returns
-    the variables that the help lists in addition.
+    a paragraph about each setting that has no flag.
     """
 
     def __init__(
@@ -64,14 +64,9 @@ class SettingsCommand(SerfCommand):
         self._others = self.params
 
     def notes(self) -> Mapping[str, str]:
-        """Return the paragraph about the settings that have no flag."""
-        if not (variables := ", ".join(self._without_flag())):
-            return {}
-        text = (
-            f"Set these in the environment or in a configuration file: {variables}. "
-            "See docs/reference/settings.md for their meanings and defaults."
-        )
-        return {"Settings without a flag": text}
+        """Return the section about the settings that have no flag."""
+        text = "\n\n".join(self._without_flag())
+        return {"Settings without a flag": text} if text else {}
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """Return all parameters, creating the options for the settings on first use."""
@@ -111,13 +106,15 @@ def setting_flags(
 
 
 def variables_without_flag(kind: "type[Struct]", prefix: str = AGENT_PREFIX) -> list[str]:
-    """Return the environment variables of the settings of `kind` that have no flag."""
+    """Return a paragraph about each setting of `kind` that has a variable but no flag."""
     from gossip.settings.setting import settings_of
 
     return [
-        prefix + name.upper()
+        f"{variable}: {item.setting.help}"
+        + (f"  [default: {item.default_text}]" if item.default_text else "")
         for name, item in settings_of(kind).items()
-        if not (item.setting.flag or item.setting.is_table or name in OBSOLETE_SETTINGS)
+        if not item.setting.flag and name not in OBSOLETE_SETTINGS
+        for variable in item.variables(prefix)
     ]
 
 
@@ -127,7 +124,8 @@ def _option(item: "Declared", prefix: str, *, hidden: bool) -> click.Option:
     repeatable = " Repeatable." if item.is_repeatable else ""
     default = f"; default: {item.default_text}" if item.default_text else ""
     # The variable is only named here. gossip.settings reads it, so that an error can name its source.
-    text = f"{setting.help}{repeatable}  [env var: {prefix}{item.name.upper()}{default}]"
+    variables = " or ".join(reversed(item.variables(prefix)))
+    text = f"{setting.help}{repeatable}  [env var: {variables}{default}]"
     if item.is_switch:
         return click.Option([spelling, item.name], default=None, help=text, hidden=hidden)
     metavar = setting.metavar or "TEXT"

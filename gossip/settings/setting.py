@@ -40,7 +40,7 @@ class Implied(tuple[str, ...]):
 
 
 class Setting(Struct, frozen=True):
-    """The meaning and the names of a setting. The name of the annotated field is its key in TOML files."""
+    """The meaning and the names of a setting. `Declared.keys` are its keys in TOML files."""
 
     help: str
     flag: str = ""  # such as "--node"; empty if the setting has no flag
@@ -74,6 +74,16 @@ class Declared(NamedTuple):
     kind: object  # a type as in annotations
     default: object
     setting: Setting
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """The keys in TOML files: the name of the field, and the name of the flag if that differs."""
+        flag_key = self.setting.flag.removeprefix("--").replace("-", "_")
+        return (self.name,) if flag_key in ("", self.name) else (self.name, flag_key)
+
+    def variables(self, prefix: str) -> tuple[str, ...]:
+        """Return the environment variables: `prefix` followed by each key in upper case."""
+        return () if self.setting.is_table else tuple(prefix + key.upper() for key in self.keys)
 
     @property
     def serf_key(self) -> str:

@@ -5,7 +5,7 @@ and validates the values.
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from os import PathLike, fspath
 from pathlib import Path
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.safe_read import parse_toml
-from gossip.settings.conversion import convert
+from gossip.settings.conversion import convert, is_unset
 from gossip.settings.lenient import bare, has_comment
 from gossip.settings.locations import FILE_VARIABLES
 from gossip.settings.setting import Declared, Words, settings_of
@@ -90,29 +90,49 @@ def _python_values(kind: type[Struct], given: Mapping[str, object]) -> dict[str,
 def environment_source(
     kind: type[Struct], environ: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...] = ()
 ) -> Source:
-    """Return the source for variables: `prefix` and the setting's name in capitals.
+    """Return the source for variables: `prefix` and a key of the setting in upper case.
 
     Raises:
-        ConfigError: an unknown variable looks like a typo of a known variable. `foreign_variables` returns
-            the other unknown variables.
+        ConfigError: an unknown variable looks like a typo of a known variable, or two variables of one
+            setting have different values. `foreign_variables` returns the other unknown variables.
     """
     variables = _variables(kind, prefix)
     for name in _unknown_variables(environ, variables, prefix, other_prefixes):
-        if intended := _intended_variable(name, kind, variables, prefix):
+        if intended := _intended_variable(name, variables, prefix):
             raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
-    found = {
-        variables[name]: (name, value)
-        for given, value in environ.items()
-        if (name := bare(given)) in variables
-    }
-    for name, (variable, value) in found.items():
-        if settings_of(kind)[name].setting.words is Words.COMMAS and has_comment(value):
+    given = {name: value for spelling, value in environ.items() if (name := bare(spelling)) in variables}
+    for variable, value in given.items():
+        if variables[variable].setting.words is Words.COMMAS and has_comment(value):
             raise ConfigError(
                 f"environment variable {variable} ends in a comment, which docker makes part of the value: "
                 "move the comment to its own line, or put the value in quotes"
             )
-    values = {name: value for name, (_, value) in found.items()}
-    return Source(values, lambda name: f"environment variable {found[name][0]}", is_text=True)
+    return _source_by_name(given, variables, "environment variable ", is_text=True)
+
+
+def _source_by_name(
+    given: Mapping[str, object], settings: Mapping[str, Declared], origin: str, *, is_text: bool = False
+) -> Source:
+    """Return the source for values that are `given` by key or by variable. `settings` has the same keys.
+
+    `origin` followed by the key or variable says where a value was found.
+
+    Raises:
+        ConfigError: two names of one setting have different values.
+    """
+    used: dict[str, str] = {}
+    for key in sorted(given):
+        item = settings[key]
+        earlier = used.get(item.name)
+        if earlier is None or is_unset(item, given[earlier]):
+            used[item.name] = key
+        elif not is_unset(item, given[key]) and given[key] != given[earlier]:
+            raise ConfigError(
+                f"{origin}{earlier} is the same setting as {key}, but has a different value: "
+                "remove one of them, or make it empty"
+            )
+    values = {name: given[key] for name, key in used.items()}
+    return Source(values, lambda name: origin + used[name], is_text)
 
 
 def foreign_variables(
@@ -122,15 +142,13 @@ def foreign_variables(
     return _unknown_variables(environ, _variables(kind, prefix), prefix, other_prefixes)
 
 
-def _variables(kind: type[Struct], prefix: str) -> dict[str, str]:
-    """Return each variable with the name of its setting."""
-    return {
-        prefix + name.upper(): name for name, item in settings_of(kind).items() if not item.setting.is_table
-    }
+def _variables(kind: type[Struct], prefix: str) -> dict[str, Declared]:
+    """Return each variable with its setting."""
+    return {variable: item for item in settings_of(kind).values() for variable in item.variables(prefix)}
 
 
 def _unknown_variables(
-    environ: Mapping[str, str], variables: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...]
+    environ: Mapping[str, str], variables: Container[str], prefix: str, other_prefixes: tuple[str, ...]
 ) -> list[str]:
     """Return the unknown variables with `prefix`, except those that an orchestrator sets for a service."""
     prefixed = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
@@ -144,16 +162,12 @@ def _unknown_variables(
     )
 
 
-def _intended_variable(name: str, kind: type[Struct], variables: Mapping[str, str], prefix: str) -> str:
-    """Return the variable that `name` misspells, or names after its flag; "" if there is none."""
+def _intended_variable(name: str, variables: Mapping[str, Declared], prefix: str) -> str:
+    """Return the variable that `name` misspells; "" if there is none."""
     import difflib  # only for errors
 
     suffix = name.upper().replace("-", "_").removeprefix(prefix)
-    by_suffix = {variable.removeprefix(prefix): variable for variable in variables}
-    for item in settings_of(kind).values():
-        flag = item.setting.flag.removeprefix("--").replace("-", "_").upper()
-        if flag and not item.setting.is_table:
-            by_suffix.setdefault(flag, prefix + item.name.upper())
+    by_suffix = {known.removeprefix(prefix): item.variables(prefix)[0] for known, item in variables.items()}
     if suffix in by_suffix or len(suffix) < _MIN_TYPO_LENGTH:
         return by_suffix.get(suffix, "")
     close = difflib.get_close_matches(suffix, by_suffix, n=1, cutoff=_MIN_SIMILARITY)
@@ -173,17 +187,37 @@ def table_source(kind: type[Struct], path: Path, content: Mapping[str, object], 
     """Return the source for `content`, which is the top level or the table `table` of a TOML file.
 
     Raises:
-        ConfigError: `content` has unknown keys.
+        ConfigError: `content` has unknown keys, or two keys of one setting with different values.
     """
     prefix = f"{table}." if table else ""
     inside = f" in [{table}]" if table else ""
+    settings = {}
     for key, value in content.items():
-        if key not in settings_of(kind):
+        item = setting_of_key(kind, key, value)
+        if item is None:
             raise ConfigError(f"{path}: {unknown_key(key, settings_of(kind), inside)}")
         if isinstance(value, dict):
-            _check_table(kind, path, f"{prefix}{key}", value)
-    values = {key: _coerce(settings_of(kind)[key], value) for key, value in content.items()}
-    return Source(values, lambda name: f"{path}: {prefix}{name}")
+            _check_table(kind, path, item, f"{prefix}{key}", value)
+        settings[key] = item
+    given = {key: _coerce_key(settings[key], key, value) for key, value in content.items()}
+    return _source_by_name(given, settings, f"{path}: {prefix}")
+
+
+def setting_of_key(kind: type[Struct], key: str, value: object) -> Declared | None:
+    """Return the setting that ``key = value`` sets in a TOML file, or None if the key is unknown.
+
+    If a flag has the name of a table, as ``--backend`` and ``[lb.backend.NAME]`` do, the value decides.
+    """
+    named = [item for item in settings_of(kind).values() if key in item.keys]
+    fitting = [item for item in named if item.setting.is_table == isinstance(value, dict)]
+    return next(iter(fitting or named), None)
+
+
+def _coerce_key(item: Declared, key: str, value: object) -> object:
+    """Like `_coerce`. Under the name of a repeatable flag, one string stands for a list of that string."""
+    if key != item.name and item.is_list and isinstance(value, str):
+        return [value]
+    return _coerce(item, value)
 
 
 def _coerce(item: Declared, value: object) -> object:
@@ -204,13 +238,14 @@ def unknown_key(key: str, known: Iterable[str], inside: str = "") -> str:
     return f"unknown key {key!r}{inside}{_suggestion(key, known)}"
 
 
-def _check_table(kind: type[Struct], path: Path, table: str, content: Mapping[str, object]) -> None:
+def _check_table(
+    kind: type[Struct], path: Path, item: Declared, table: str, content: Mapping[str, object]
+) -> None:
     """Reject settings that became entries of `table` because they were appended below its header.
 
     Below ``[tags]``, even the encryption key would be sent to every member. Only `role` is a common tag.
     """
     declared = settings_of(kind)
-    item = declared[table.rpartition(".")[2]]
     own_keys = getattr(item.kind, "__struct_fields__", ("role",))
     for key, value in content.items():
         setting = "" if key in own_keys else as_setting(kind, key)
@@ -243,11 +278,14 @@ def _is_valid(item: Declared, value: object) -> bool:
 
 
 def as_setting(kind: type[Struct], key: str) -> str:
-    """Return the setting of `kind` that a user probably means by `key`; "" if there is none."""
+    """Return the setting of `kind` that a user probably means by `key` in a table; "" if there is none.
+
+    The name of a flag counts only for a secret, because names such as `node` and `service` are common tags.
+    """
     normalized = key.strip("-").replace("-", "_").lower()
     for name, item in settings_of(kind).items():
-        flag = item.setting.flag.strip("-").replace("-", "_")
-        if normalized in (name, name.replace("_", "")) or (item.setting.is_secret and normalized == flag):
+        keys = item.keys if item.setting.is_secret else (name,)
+        if normalized in (*keys, name.replace("_", "")):
             return name
     return ""
 

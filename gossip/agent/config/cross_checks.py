@@ -20,7 +20,7 @@ from gossip.wire.messages import MAX_NAME_BYTES
 ENVIRONMENT_PREFIX = "GOSSIP_"
 OTHER_PREFIXES = ("GOSSIP_LB_", UNIT_PREFIX)
 """Prefixes of variables that are not settings of the agent: the load balancer's and the systemd units'."""
-FOREIGN_VARIABLE = "environment variable {} sets nothing here (see --help for the settings)"
+FOREIGN_VARIABLE = "environment variable {} sets nothing here (see --help-all for the settings)"
 MAX_DNS_LABEL = 63
 _DEPRECATED_ROLE = "Deprecation warning: '--role' has been replaced with '--tag role=ROLE'"
 _UNDECODABLE = re.compile("[\udc80-\udcff]")

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from gossip.cli.agent_help import CLUSTER_OPTIONS, OTHER_AGENT_OPTIONS
+from gossip.cli.agent_help import CLUSTER_OPTIONS, COMMON_AGENT_OPTIONS, OTHER_AGENT_OPTIONS
 from gossip.cli.help import documented
 from gossip.cli.process import run_on_linux
 from gossip.cli.settings_flags import (
@@ -63,6 +63,7 @@ def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
         1: "The agent failed, or stopped without leaving the cluster.",
     },
     option_groups={**CLUSTER_OPTIONS, **OTHER_AGENT_OPTIONS},
+    common_options=COMMON_AGENT_OPTIONS,
 )
 @click.command(cls=SettingsCommand, settings=_flags, without_flag=_without_flag)
 @config_files_option
@@ -70,9 +71,8 @@ def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
 def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object) -> int:
     """Run the agent until SIGINT, SIGTERM or 'gossip leave' stops it.
 
-    Each setting can also be given as the environment variable shown, or in a configuration file. Its key in a
-    file is the variable's name in lower case, without the prefix. Flags override variables, and variables
-    override files.
+    A setting can also be an environment variable or a key in a configuration file: --retry-join is
+    GOSSIP_RETRY_JOIN and retry_join. Flags override variables, and variables override files.
     """
     if print_config:
         return _print_config(flags, config_files)

@@ -98,8 +98,7 @@ def test_variables_for_serfs_client_commands_do_not_configure_the_agent():
         ("GOSSIP_RETRYJOIN", "GOSSIP_RETRY_JOIN"),
         ("GOSSIP_LOGLEVEL", "GOSSIP_LOG_LEVEL"),
         ("gossip_node_name", "GOSSIP_NODE_NAME"),
-        ("GOSSIP_NODE", "GOSSIP_NODE_NAME"),  # as the flag
-        ("GOSSIP_IFACE", "GOSSIP_INTERFACE"),
+        ("GOSSIP_IFACES", "GOSSIP_INTERFACE"),  # resembles the flag
     ],
 )
 def test_misspelled_variable_is_rejected(variable, meant):
@@ -110,7 +109,9 @@ def test_misspelled_variable_is_rejected(variable, meant):
 def test_unrelated_variable_with_our_prefix_is_a_warning():
     env = {"GOSSIP_BIN": "/opt", "GOSSIP_VERSION": "3", "GOSSIP_LB_X": "1", "GOSSIP_PORT": "80", "HOME": "/"}
     (warning,) = [text for text in config_warnings({}, load(env=env), env) if "VERSION" in text]
-    assert warning == "environment variable GOSSIP_VERSION sets nothing here (see --help for the settings)"
+    assert (
+        warning == "environment variable GOSSIP_VERSION sets nothing here (see --help-all for the settings)"
+    )
     assert len(config_warnings({}, load(env=env), env)) == 2  # GOSSIP_PORT may be a service's
 
 

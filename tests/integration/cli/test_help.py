@@ -26,9 +26,9 @@ COMMANDS = {
 def help_of(capsys, monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
 
-    def read(path: str) -> str:
+    def read(path: str, flag: str = "--help") -> str:
         program, *words = path.split()
-        assert PROGRAMS[program].run([*words, "--help"]) == 0
+        assert PROGRAMS[program].run([*words, flag]) == 0
         return capsys.readouterr().out
 
     return read
@@ -69,10 +69,36 @@ def test_examples_use_only_flags_that_exist(path):
     [("gossip agent", AgentConfig, "GOSSIP_"), ("gossip-lb run", LbConfig, "GOSSIP_LB_")],
 )
 def test_help_names_the_variable_of_every_setting_that_has_an_effect(path, kind, prefix, help_of):
-    shown = set(re.findall(r"GOSSIP_[A-Z0-9_]+", help_of(path)))
+    shown = set(re.findall(r"GOSSIP_[A-Z0-9_]+", help_of(path, "--help-all")))
     for name, item in settings_of(kind).items():
-        is_expected = name not in OBSOLETE_SETTINGS and not item.setting.is_table
-        assert (prefix + name.upper() in shown) == is_expected, name
+        for variable in item.variables(prefix):
+            assert (variable in shown) == (name not in OBSOLETE_SETTINGS), variable
+
+
+@pytest.mark.parametrize("path", ["gossip agent"])
+def test_short_help_has_the_common_flags_and_help_all_has_every_flag(path, help_of):
+    command = COMMANDS[path]
+    options = [param for param in command.get_params(click.Context(command)) if not param.hidden]
+    short, complete = help_of(path), help_of(path, "--help-all")
+    for text, expected in (
+        (short, {*command.common_options, "help_all"}),
+        (complete, {option.name for option in options}),
+    ):
+        listed = re.findall(r"^  (?:-h, )?(--[a-z0-9-]+)", text, re.MULTILINE)
+        assert {option.name for option in options if option.opts[0] in listed} == expected
+        assert "docs/" not in text
+        assert [line for line in text.splitlines() if len(line) > 80] == []
+    assert len(command.common_options) <= 14
+    assert not re.search(r"role|port.tag", short)
+
+
+def test_completion_has_the_flags_that_the_short_help_leaves_out(capsys, monkeypatch):
+    monkeypatch.setenv("_GOSSIP_COMPLETE", "bash_complete")
+    monkeypatch.setenv("COMP_WORDS", "gossip agent --tomb")
+    monkeypatch.setenv("COMP_CWORD", "2")
+    with pytest.raises(SystemExit):
+        PROGRAMS["gossip"].run([])
+    assert capsys.readouterr().out == "plain,--tombstone-timeout\n"
 
 
 @pytest.mark.parametrize("command", ["unmark", "stop-haproxy"])
