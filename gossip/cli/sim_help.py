@@ -16,7 +16,10 @@ EXAMPLES = {
     "swarm": "{program} sim swarm --seeds 0..999 --jobs 4",
     "replay": "{program} sim replay 42 --trace",
 }
-EXIT_CODES = {0: "All invariants held.", 1: "An invariant was violated, or the output cannot be written."}
+EXIT_CODES = {
+    0: "No invariant was violated.",
+    1: "An invariant was violated, or the output cannot be written.",
+}
 
 
 def document_sim(sim: click.Group, more_summaries: Mapping[str, str] | None = None) -> None:

@@ -156,7 +156,7 @@ class _Response(trio.abc.AsyncResource):
         if self.status not in (HTTPStatus.OK, HTTPStatus.NOT_FOUND):
             message = _error_message(self.status, await self.read_body())
             raise EngineRejectedError(
-                f"the engine rejected GET {target.partition('?')[0]}: {message}", self.status
+                f"the Docker daemon rejected GET {target.partition('?')[0]}: {message}", self.status
             )
 
     async def read_chunk(self) -> bytes:
@@ -189,7 +189,7 @@ class _Response(trio.abc.AsyncResource):
         try:
             return self._http.next_event()
         except h11.RemoteProtocolError:
-            raise EngineError("the engine closed the connection") from None
+            raise EngineError("the Docker daemon closed the connection") from None
 
     async def aclose(self) -> None:
         """Close the connection."""
@@ -220,7 +220,7 @@ class EngineEvents:
         while True:
             chunk = await self._response.read_chunk()
             if not chunk:
-                raise EngineError("the engine closed the event stream")
+                raise EngineError("the Docker daemon closed the event stream")
             *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
             if len(self._partial_line) > MAX_EVENT_BYTES:
                 raise EngineError(f"an event is longer than {MAX_EVENT_BYTES} bytes")

@@ -182,7 +182,7 @@ def _published_address(port: int, bindings: list[Binding], agent_host: str) -> s
     if not bound:
         raise LabelError(
             f"port {port} has no host port, as in a network with the gateway mode 'routed': "
-            f"set the label {NETWORK_LABEL} to that network to announce the container's own address"
+            f"set the label {NETWORK_LABEL} to that network to advertise the container's own address"
         )
     reachable = [binding for binding in bound if _is_reachable(binding.host_ip, agent_host)]
     if not reachable:

@@ -85,7 +85,7 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
         raise _not_a_snapshot(rest)
     # A truncated snapshot may consist of one comment. Several comments indicate another kind of file.
     if not reader.records and reader.comments > 1 and not rest.startswith(_KINDS):
-        raise NotASnapshotError("it holds nothing but comments")
+        raise NotASnapshotError("it contains only comments")
     return Snapshot(
         clocks=(reader.clocks[CLOCK], reader.clocks[EVENT_CLOCK], reader.clocks[QUERY_CLOCK]),
         alive=tuple(KnownPeer(name, where) for name, where in reader.alive.items()),

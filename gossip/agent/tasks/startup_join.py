@@ -81,7 +81,9 @@ def _port_hint(agent: "Agent", seeds: Sequence[str]) -> dict[str, object]:
     if port == GOSSIP_PORT or not portless:
         return {}
     usual = Endpoint(portless[0], GOSSIP_PORT)
-    return {"remedy": f"a seed without a port is asked at ours, {port}, as in Serf: did you mean {usual}?"}
+    return {
+        "remedy": f"a seed's default port is this agent's port, {port}, as in Serf: did you mean {usual}?"
+    }
 
 
 def _is_loopback(host: str) -> bool:

@@ -22,7 +22,7 @@ from gossip.escape import one_line, printable
 def explain(name: str, output_format: str, rpc_addr: str, rpc_auth: str) -> None:
     """Show why the member NAME was suspected, failed or recovered, and who reported it.
 
-    The output is the view of one agent: what it observed, and what other members told it. Another agent may
+    The output is the view of one agent: what it observed, and what other members reported. Another agent may
     have seen different events.
     """
     from gossip.cli.explain_format import as_json, format_explanation

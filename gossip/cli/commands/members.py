@@ -17,7 +17,9 @@ DETAILED_TITLES = (*TITLES, "PROTOCOL", "RANGE")
 STATUS_COLUMN = 2
 
 
-@documented("gossip members", "gossip members --status failed", "gossip members --tag role=lb --format json")
+@documented(
+    "gossip members", "gossip members --status failed", "gossip members --tag 'svc.shop=.*' --format json"
+)
 @click.command(cls=SerfCommand)
 @click.option("--detailed", is_flag=True, help="Also show protocol versions (text only).")
 @format_option

@@ -14,7 +14,7 @@ from gossip.ipc.query_bodies import SendQuery
 from gossip.settings.duration import parse_duration
 
 
-@documented("gossip query uptime --tag role=web --timeout 5s")
+@documented("gossip query uptime --tag zone=eu --timeout 5s")
 @click.command(cls=SerfCommand)
 @click.argument("name")
 @click.argument("payload", default="")

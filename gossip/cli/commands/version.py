@@ -15,8 +15,8 @@ OLDEST_PROTOCOL_VERSION = 2
 def version() -> None:
     """Show the program and protocol versions.
 
-    'Understands back to: 2' is about other members: the agent accepts peers that announce Serf protocol 2 to
-    5. The agent itself can announce only 3 to 5 (--protocol), because protocol 2 has no tags.
+    'Understands back to: 2' is about other members: the agent accepts peers that advertise Serf protocol 2 to
+    5. The agent itself can advertise only 3 to 5 (--protocol), because protocol 2 has no tags.
     """
     show_version()
 

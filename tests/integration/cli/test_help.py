@@ -69,7 +69,11 @@ def test_examples_use_only_flags_that_exist(path):
     [("gossip agent", AgentConfig, "GOSSIP_"), ("gossip-lb run", LbConfig, "GOSSIP_LB_")],
 )
 def test_help_names_the_variable_of_every_setting_that_has_an_effect(path, kind, prefix, help_of):
-    shown = set(re.findall(r"GOSSIP_[A-Z0-9_]+", help_of(path, "--help-all")))
+    shown = set(
+        re.findall(
+            r"GOSSIP_[A-Z0-9_]+", help_of(path, "--help-all" if COMMANDS[path].common_options else "--help")
+        )
+    )
     for name, item in settings_of(kind).items():
         for variable in item.variables(prefix):
             assert (variable in shown) == (name not in OBSOLETE_SETTINGS), variable
@@ -85,7 +89,7 @@ def test_short_help_has_the_common_flags_and_help_all_has_every_flag(path, help_
         (complete, {option.name for option in options}),
     ):
         listed = re.findall(r"^  (?:-h, )?(--[a-z0-9-]+)", text, re.MULTILINE)
-        assert {option.name for option in options if option.opts[0] in listed} == expected
+        assert {option.name for option in options if set(option.opts) & set(listed)} == expected
         assert "docs/" not in text
         assert [line for line in text.splitlines() if len(line) > 80] == []
     assert len(command.common_options) <= 14

@@ -56,16 +56,16 @@ async def test_the_negotiated_version_is_supported_by_the_engine(tmp_path, oldes
 @pytest.mark.parametrize(
     ("response", "reason"),
     [
-        (b"", "the engine closed the connection"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{}", "the engine closed the connection"),
+        (b"", "the Docker daemon closed the connection"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{}", "the Docker daemon closed the connection"),
         (b"SSH-2.0-OpenSSH\r\n\r\n", "the response is not HTTP: illegal status line"),
         (b"HTTP/1.1 200 OK\r\nA: " + b"a" * 100_000, "the response is not HTTP: Receive buffer too long"),
         (http(b"<html>"), "invalid response: JSON is malformed"),
         (http(b"[" * 100_000), "invalid response"),
         (http(b"{}"), "invalid response: Object missing required field `ApiVersion`"),
         (http(b'{"ApiVersion": "new"}'), "invalid API version 'new'"),
-        (http(b"<h1>No</h1>", b"403 Forbidden"), "the engine rejected GET /version: status 403"),
-        (http(b'{"message": "not now"}', b"500 Oh"), "the engine rejected GET /version: not now"),
+        (http(b"<h1>No</h1>", b"403 Forbidden"), "the Docker daemon rejected GET /version: status 403"),
+        (http(b'{"message": "not now"}', b"500 Oh"), "the Docker daemon rejected GET /version: not now"),
         (http(b"{}", b"404 Not Found"), "GET /version returned 404"),
     ],
 )
@@ -103,7 +103,7 @@ async def test_events_are_read_line_by_line_however_they_arrive(tmp_path):
         while len(actions) < 2:
             actions += [event.action for event in await events.next_batch()]
         assert actions == ["start", "die"]
-        with pytest.raises(EngineError, match="the engine closed the event stream"):
+        with pytest.raises(EngineError, match="the Docker daemon closed the event stream"):
             await events.next_batch()
 
 
