@@ -19,8 +19,17 @@ AREAS = {
     "tests/unit/serf": ["gossip/serf/*"],
     "tests/unit/lb/policy": ["lb/policy/*"],
     "tests/unit/lb/render": ["lb/haproxy/render/*"],
+    "tests/unit/drain tests/unit/lb/drain tests/unit/lb/status": ["gossip/drain/*", "lb/drain/*"],
+    "tests/unit/lb/sync": [f"lb/haproxy/sync/{name}.py" for name in ("next_action", "server_diff", "status")],
+    "tests/unit/lb/view": [
+        "lb/haproxy/sync/admin_state_rules.py",
+        "lb/haproxy/failover/busy_servers.py",
+        "lb/haproxy/failover/stall_detector.py",
+    ],
 }
 """The source files that each test directory must cover."""
+OMITTED = "lb/drain/responder.py"
+"""The Trio task around the drain decisions. Integration tests run it."""
 
 EXCLUDED_LINES = (
     "if TYPE_CHECKING:",  # imports for annotations never run
@@ -38,10 +47,23 @@ def run(*command: str) -> int:
 def is_covered(tests: str, config: Path, data: Path) -> bool:
     """Run an area's tests, and report the lines and branches that they miss."""
     coverage = (sys.executable, "-m", "coverage")
-    options = (f"--rcfile={config}", f"--data-file={data}", f"--include={','.join(AREAS[tests])}")
+    options = (
+        f"--rcfile={config}",
+        f"--data-file={data}",
+        f"--include={','.join(AREAS[tests])}",
+        f"--omit={OMITTED}",
+    )
     # Tests marked `rounds` repeat lines that other tests cover, and are three times slower while traced.
     failed = run(
-        *coverage, "run", *options, "-m", "pytest", "-q", "-m", "not (rounds or system or soak)", tests
+        *coverage,
+        "run",
+        *options,
+        "-m",
+        "pytest",
+        "-q",
+        "-m",
+        "not (rounds or system or soak)",
+        *tests.split(),
     )
     gaps = run(*coverage, "report", *options, "--fail-under=100", "--show-missing", "--skip-covered")
     return not failed and not gaps
