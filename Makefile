@@ -84,8 +84,14 @@ haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the
 
 .PHONY: soak-tests soak-properties soak-seeds soak-haproxy
 
-soak-tests:
-	$(PYTEST) -m soak --timeout 3600 --durations 20
+LAST_RELEASE := 2a400aa
+
+build/released/dist:
+	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
+	$(MAKE) -C $(@D) package
+
+soak-tests: build/released/dist
+	RELEASED_PACKAGES=$< $(PYTEST) -m soak --timeout 3600 --durations 20
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600

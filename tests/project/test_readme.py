@@ -14,12 +14,6 @@ from tests.support.readme import README, blocks_of
 from tests.support.waiting import accepts_connections
 
 ROOT = README.parent
-INDEX_IS_AWAY = (
-    "NewConnectionError",
-    "Name or service not known",
-    "No matching distribution",
-    "ConnectTimeout",
-)
 FENCE = re.compile(r"```console\n(.*?)```", re.DOTALL)
 
 
@@ -50,35 +44,24 @@ def test_the_session_in_the_readme_prints_what_it_shows() -> None:
 
 
 @pytest.mark.system
+@pytest.mark.timeout(300)
 def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
-    """The installation works without the clone afterwards."""
-    clone, venv = tmp_path / "clone", tmp_path / "venv"
-    others = (".*", "tests", "benchmarks", "docs", "images", "deploy", "build", "dist")
+    clone = tmp_path / "clone"
+    others = (".*", "tests", "benchmarks", "docs", "images", "deploy", "build", "dist", "gossip-venv")
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(*others))
-    subprocess.run([sys.executable, "-m", "venv", venv], check=True, timeout=100)
-    path = {"PATH": f"{venv}/bin:/usr/bin:/bin", "HOME": str(tmp_path)}
     (lines,) = blocks_of("Try the agent on one machine")
-    for line in lines:
-        where = clone if line.startswith("pip") else tmp_path
-        done = subprocess.run(
-            line,
-            shell=True,
-            cwd=where,
-            env=os.environ | path,
-            capture_output=True,
-            text=True,
-            timeout=110,
-            check=False,
-        )
-        if done.returncode and any(word in done.stderr for word in INDEX_IS_AWAY):
-            pytest.skip("NO PACKAGE INDEX: pip cannot fetch what the wheel needs")
-        assert done.returncode == 0, done.stderr
-    assert done.stdout.startswith(f"{RELEASE}\n")
+    script = "\n".join(lines).replace("\ngossip ", "\ncd ..\ngossip ")
+    env = os.environ | {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "HOME": str(tmp_path)}
+    done = subprocess.run(
+        ["bash", "-ec", script], cwd=clone, env=env, capture_output=True, text=True, timeout=280, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    assert done.stdout.splitlines()[-2] == RELEASE
 
 
 def test_every_make_target_in_the_readme_exists() -> None:
     targets = re.findall(r"(?:^|`)make ([a-z-]+)", README.read_text(), re.MULTILINE)
-    assert {"demo", "test", "quick", "package"} <= set(targets)
+    assert {"demo", "test", "bench"} <= set(targets)
     makefile = (ROOT / "Makefile").read_text()
     assert [target for target in targets if not re.search(rf"^{target}:", makefile, re.MULTILINE)] == []
 

@@ -6,8 +6,8 @@ FOLDER = "/packages"
 INSTALL_TIMEOUT = 300.0
 
 
-def run_readme_commands(host: Host, lines: list[str]) -> None:
-    """Run commands from the README in the directory that contains the packages."""
+def run_commands(host: Host, lines: list[str]) -> None:
+    """Run commands in the directory that contains the packages."""
     host.sh("\n".join([f"cd {FOLDER}", *lines]), INSTALL_TIMEOUT)
 
 

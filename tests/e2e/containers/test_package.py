@@ -15,14 +15,25 @@ from tests.e2e.containers.package_harness import (
     INSTALL_TIMEOUT,
     are_members,
     install_version,
-    run_readme_commands,
+    run_commands,
 )
-from tests.support.readme import blocks_of
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
 RATE = 100.0
+SET_UP_BALANCER = [
+    "apt install -y haproxy ./gossip_*.deb ./gossip-lb_*.deb",
+    "install -m 600 gossip.key /etc/gossip/",
+    """printf '[lb]\\nlisten = [":80"]\\nhealth_check = "/"\\ntake_over = true\\n' >/etc/gossip/lb.toml""",
+    "systemctl enable --now haproxy gossip-lb",
+]
+SET_UP_WEB = [
+    "apt install -y ./gossip_*.deb",
+    "install -m 600 gossip.key /etc/gossip/",
+    """printf 'retry_join = ["lb-1"]\\nservices = { web = 80 }\\n' >/etc/gossip/agent.toml""",
+    "systemctl enable --now gossip-agent",
+]
 
 
 @pytest.fixture(
@@ -53,12 +64,13 @@ def test_install_upgrade_downgrade_and_removal_drop_no_requests(
     balancer.sh("systemctl enable -q --now haproxy")
     web.sh("systemctl enable -q --now nginx")
     before = {host: files(host) for host in (balancer, web)}
-    (make_key,), on_balancer, on_web, (status,), deploy = blocks_of("Quick start")
-    subprocess.run(make_key, shell=True, cwd=packages, check=True)
-    run_readme_commands(balancer, on_balancer)
-    run_readme_commands(web, on_web)
-    eventually(lambda: "web-1" in balancer.sh(status), what="the web server is in use")
-    run_readme_commands(web, deploy)
+    subprocess.run(
+        "umask 077; head -c 32 /dev/urandom | base64 >gossip.key", shell=True, cwd=packages, check=True
+    )
+    run_commands(balancer, SET_UP_BALANCER)
+    run_commands(web, SET_UP_WEB)
+    eventually(lambda: "web-1" in balancer.sh("gossip-lb status"), what="the web server is in use")
+    web.sh("gossip deploy --release v1 -- systemctl restart nginx")
 
     haproxy = balancer.pid("haproxy")
     with requests((balancer.address, 80), RATE) as tally:

@@ -11,12 +11,13 @@ import pytest
 from tests.e2e.containers.build import PREFIX, build_bare_host
 from tests.e2e.containers.engine import ROOT
 from tests.e2e.containers.hosts import Host, hosts
+from tests.e2e.containers.load import requests
 from tests.e2e.containers.package_harness import (
     FOLDER,
     INSTALL_TIMEOUT,
     are_members,
     install_version,
-    run_readme_commands,
+    run_commands,
 )
 from tests.support.waiting import eventually
 
@@ -25,7 +26,7 @@ pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 KEY_FILE = "/etc/gossip/gossip.key"
 SETTINGS = "/etc/gossip/agent.env"
 AS_WWW_DATA = "setpriv --reuid www-data --regid www-data --clear-groups"
-# These set-ups use variables instead of the README's TOML files, which earlier releases do not read.
+# These set-ups use variables instead of TOML files, which earlier releases do not read.
 SET_UP_BALANCER = [
     "apt install -y haproxy ./gossip_*.deb ./gossip-lb_*.deb",
     "echo GOSSIP_LB_LISTEN=:80 >>/etc/gossip/lb.env",
@@ -54,7 +55,7 @@ def install_site(name: str, packages: Path, *mounts: str) -> Iterator[Site]:
     with hosts(f"{PREFIX}-{os.getpid()}-{name}", build_bare_host("bookworm")) as made:
         site = [made.boot(host, "-v", f"{packages}:{FOLDER}:ro", *mounts) for host in ("lb-1", "web-1")]
         for host, lines in zip(site, (SET_UP_BALANCER, SET_UP_WEB), strict=True):
-            run_readme_commands(host, lines)
+            run_commands(host, lines)
         yield site[0], site[1]
 
 
@@ -204,21 +205,23 @@ def released_site(packages: Path) -> Iterator[Site]:
     yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")
 
 
-def test_upgrade_and_downgrade_keep_edited_settings_without_prompting(
-    released_site: Site,
-) -> None:
+def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(released_site: Site, show) -> None:
     key = released_site[0].sh("gossip keygen")
     replace_key(released_site, key)
-    show = "cat /etc/gossip/*.env; stat -c '%n %a' /etc/gossip/*"
-    before = [host.sh(show) for host in released_site]
-    for folder in ("/current", FOLDER, "/current", "/current/newer", FOLDER):
-        for host in released_site:
-            install_version(host, folder)  # without a terminal, dpkg fails at a question
-            assert host.sh("gossip --version").splitlines()[0] in host.sh(f"ls {folder}/*.deb")
-        eventually(lambda: are_members(*released_site), what="both hosts are back")
-        assert [host.sh(show) for host in released_site] == before
-        assert keys_of(released_site[1]) == {key: "2/2"}
-        log.info("installed from %s: %s", folder, released_site[1].sh("gossip --version").splitlines()[0])
+    settings = "cat /etc/gossip/*.env; stat -c '%n %a' /etc/gossip/*"
+    before = [host.sh(settings) for host in released_site]
+    released_site[1].sh("systemctl start nginx")
+    eventually(lambda: "UP" in released_site[0].sh("gossip-lb status"), what="the web server is in use")
+    with requests((released_site[0].address, 80), 100.0) as tally:
+        for folder in ("/current", FOLDER, "/current", "/current/newer", FOLDER):
+            for host in released_site:
+                install_version(host, folder)  # without a terminal, dpkg fails at a question
+                assert host.sh("gossip --version").splitlines()[0] in host.sh(f"ls {folder}/*.deb")
+            eventually(lambda: are_members(*released_site), what="both hosts are back")
+            assert [host.sh(settings) for host in released_site] == before
+            assert keys_of(released_site[1]) == {key: "2/2"}
+    show(f"{tally.sent} requests, {tally.failed} failed")
+    assert tally.failures == {}
 
 
 def test_documented_drop_in_and_token_work(site: Site) -> None:
