@@ -22,7 +22,6 @@ from gossip.wire.address import Address
 from lb.daemon.fast_start import START_NAME, read_start
 from lb.haproxy.api.servers_state import AdminState, parse_table
 from lb.haproxy.config.managed_block import remove_managed_blocks
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin
@@ -36,6 +35,7 @@ from lb.haproxy.takeover.take_over import read_carried, with_carried
 from lb.operator_drain.store import DrainStore
 from lb.peer_cache import read_peer_cache
 from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.view import ServerName
 
 FILES = Path(__file__).parent / "files"
 SITES = sorted(FILES.glob("lb-*"))

@@ -28,7 +28,7 @@ from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
-from lb.haproxy.api.runtime import RuntimeApi, WorkerIdentity
+from lb.haproxy.api.runtime import RuntimeApi
 from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable
@@ -36,7 +36,7 @@ from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.offload import offload
-from lb.policy.view import ServerName, Servers, WorkerView
+from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""

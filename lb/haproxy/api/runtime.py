@@ -31,8 +31,8 @@ from lb.haproxy.api.server_table import (
     parse_version,
 )
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import DIGEST_VARIABLE, ServerName
-from lb.policy.view import WorkerIdentity
+from lb.haproxy.config.parser import DIGEST_VARIABLE
+from lb.policy.view import ServerName, WorkerIdentity
 
 __all__ = ["RuntimeApi", "WorkerIdentity"]
 

@@ -21,8 +21,9 @@ from msgspec.structs import replace
 from gossip.errors import LocalProtocolError
 from gossip.host_port import host_port
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import ServerAddress, ServerName
+from lb.haproxy.config.parser import ServerAddress
 from lb.policy.validation import is_safe_name, is_server_name
+from lb.policy.view import ServerName
 
 SAFE_TOKEN = re.compile(r"[A-Za-z0-9_.:/@+%,=*()\[\]-]+")
 """Matches a token that has the same meaning in haproxy.cfg and in a Runtime API command."""

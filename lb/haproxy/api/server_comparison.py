@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.config.parser import ServerAddress, ServerName
+from lb.haproxy.config.parser import ServerAddress
+from lb.policy.view import ServerName
 
 MAX_NAMED_SERVERS = 5
 

@@ -26,10 +26,10 @@ from lb.haproxy.api.servers_state import (
     is_serving,
     parse_fields,
 )
-from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
+from lb.haproxy.config.parser import ServerAddress, canonical_host
 from lb.offload import offload, servers_in
 from lb.policy.validation import is_safe_name
-from lb.policy.view import WorkerIdentity
+from lb.policy.view import ServerName, WorkerIdentity
 
 COMMAND = "show servers state"
 TABLE_TIMEOUT = 5.0

@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.parser import ServerAddress, ServerName, canonical_host
+from lb.haproxy.config.parser import ServerAddress, canonical_host
+from lb.policy.view import ServerName
 
 STATE_VERSION = "1"
 COLUMNS = (

@@ -24,8 +24,9 @@ from lb.haproxy.api.servers_state import (
     parse_table,
 )
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.config.parser import DEFAULT_WEIGHT, ServerAddress, ServerName
+from lb.haproxy.config.parser import DEFAULT_WEIGHT, ServerAddress
 from lb.haproxy.config.proxy import written_weight
+from lb.policy.view import ServerName
 
 EMPTY_STATE = f"{STATE_VERSION}\n".encode()
 _UNCHECKED = {"srv_op_state": "2", "srv_check_status": "1", "srv_check_result": "0"}

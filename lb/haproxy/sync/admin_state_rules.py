@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
+from lb.policy.view import ServerName
 
 
 class _Owner(Enum):

@@ -34,10 +34,10 @@ from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
+from lb.policy.view import ServerName
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
 

@@ -19,12 +19,12 @@ import trio
 from msgspec import Struct
 
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
+from lb.policy.view import WorkerIdentity
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name

@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange, Version
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
@@ -30,6 +29,7 @@ from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.running_config import RunningConfig
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
 from lb.offload import offload
+from lb.policy.view import WorkerIdentity
 
 log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 

@@ -18,9 +18,10 @@ from msgspec.structs import replace
 from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
 from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
 from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine, parse_config
-from lb.haproxy.config.parser import Line, Section, ServerAddress, ServerName, renew_digest, unquoted
+from lb.haproxy.config.parser import Line, Section, ServerAddress, renew_digest, unquoted
 from lb.haproxy.config.proxy import Proxy, written_weight
 from lb.policy.validation import is_server_name
+from lb.policy.view import ServerName
 
 OMITTED = ("tcp-ut",)
 """Options that ``add server`` never accepts, and that a server can do without until the next reload."""

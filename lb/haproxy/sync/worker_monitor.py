@@ -18,12 +18,10 @@ import trio
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.observer import IDLE_INTERVAL
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.offload import offload
-from lb.policy.view import Servers
+from lb.policy.view import ServerName, Servers, WorkerIdentity
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 

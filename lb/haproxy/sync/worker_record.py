@@ -14,10 +14,9 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile, content_digest
+from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
 

@@ -12,7 +12,7 @@ from lb.haproxy.api.master import ReloadError
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerName
+from lb.policy.view import ServerName
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

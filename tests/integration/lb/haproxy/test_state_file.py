@@ -11,7 +11,7 @@ from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.servers_state import COLUMNS, AdminState, admin_state, is_in_maintenance
 from lb.haproxy.api.state_file import build_state_file
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerName
+from lb.policy.view import ServerName
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -42,10 +42,14 @@ def pending_check() -> Iterator[str]:
 
 
 async def observe(site: HAProxySite) -> ObservedServer:
-    [words] = [line.split() for line in (await site.haproxy.runtime.servers_table()).splitlines() if " s " in line]
+    [words] = [
+        line.split() for line in (await site.haproxy.runtime.servers_table()).splitlines() if " s " in line
+    ]
     fields = dict(zip(COLUMNS, words, strict=False))
     state = AdminState.MAINT if is_in_maintenance(fields) else admin_state(int(fields["srv_admin_state"]))
-    return ObservedServer(fields["srv_op_state"] != "0", state, int(fields["srv_uweight"]), tuple(words[20:22]))
+    return ObservedServer(
+        fields["srv_op_state"] != "0", state, int(fields["srv_uweight"]), tuple(words[20:22])
+    )
 
 
 async def is_down(site: HAProxySite) -> bool:
@@ -78,7 +82,9 @@ async def after_reload(
         if must_fail:
             await eventually_async(partial(is_down, site))
         site.config.write_bytes(file(new))
-        await site.haproxy.load_config(parse_config(file(new)), parse_config(file(before or old)), must_reload=True)
+        await site.haproxy.load_config(
+            parse_config(file(new)), parse_config(file(before or old)), must_reload=True
+        )
         if then is not None:
             await eventually_async(then)
         return await observe(site)

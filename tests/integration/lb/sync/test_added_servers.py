@@ -9,8 +9,9 @@ import trio
 import trio.testing
 
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.config.parser import ServerName, renew_digest
+from lb.haproxy.config.parser import renew_digest
 from lb.policy.health import Health
+from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import (
     QUICK,
     applying,

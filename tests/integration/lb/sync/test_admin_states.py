@@ -13,7 +13,6 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import worker_record
@@ -21,6 +20,7 @@ from lb.haproxy.sync.admin_state_rules import required_commands
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
+from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async

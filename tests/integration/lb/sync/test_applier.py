@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from lb.demo.load import Load, LoadTarget
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
+from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.sync.applier_harness import (
     QUICK,

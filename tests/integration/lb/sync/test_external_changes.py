@@ -6,7 +6,6 @@ import msgspec
 import pytest
 import trio
 
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import MAX_DIFF_LINE, MAX_DIFF_LINES, OnForeignEdit, compare
 from lb.haproxy.process.validate import Validator
@@ -17,6 +16,7 @@ from lb.haproxy.sync.worker_record import (
     read_record,
     started_after_change,
 )
+from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.sync.applier_harness import (
     QUICK,

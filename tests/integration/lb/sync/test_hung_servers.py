@@ -11,8 +11,8 @@ import trio
 
 from lb.demo.http import make_response
 from lb.demo.load import Load, LoadTarget
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.failover.hung_servers import STATS_INTERVAL
+from lb.policy.view import ServerName
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers

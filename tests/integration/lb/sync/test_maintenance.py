@@ -9,11 +9,10 @@ import trio
 from gossip.serf.members import MemberStatus
 from lb.haproxy.api.servers_state import AdminState, parse_table
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from lb.policy.view import Traffic
+from lb.policy.view import ServerName, Traffic
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Gate, web_servers
 from tests.support.waiting import eventually_async

@@ -7,8 +7,8 @@ import trio
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerName
 from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import QUICK, applying, desired, sync_target
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand
 from tests.integration.lb.sync.runtime_update_harness import start

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import CommandSocket, UnreachableError
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
-from lb.haproxy.config.parser import ServerName, renew_digest
+from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import server_diff
@@ -24,6 +24,7 @@ from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_record import read_record
+from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged, messages
 from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained
 from tests.integration.lb.sync.external_changes_harness import command

@@ -11,12 +11,13 @@ import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerName, renew_digest
+from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import server_diff
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
+from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.sync.applier_harness import (
     QUICK,

@@ -5,7 +5,6 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.api.server_commands import ServerChange
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.edit_backup import OnForeignEdit
@@ -31,6 +30,7 @@ from lb.haproxy.sync.next_action import (
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind
 from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.status import Blocker
+from lb.policy.view import WorkerIdentity
 
 OLD, NEW, NOW = b"old", b"new", 100.0
 SETTINGS = ApplierSettings()

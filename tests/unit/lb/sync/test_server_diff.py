@@ -4,9 +4,10 @@ import pytest
 
 from lb.haproxy.api.server_commands import NewServer, ServerChange, commands
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.parser import ServerAddress, ServerName, configured_servers
+from lb.haproxy.config.parser import ServerAddress, configured_servers
 from lb.haproxy.sync import server_diff
 from lb.haproxy.sync.server_diff import explain_reloads
+from lb.policy.view import ServerName
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 A, B = ServerName("web", "a"), ServerName("web", "b")

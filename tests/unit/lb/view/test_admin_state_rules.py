@@ -6,9 +6,9 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parser import ServerName
 from lb.haproxy.sync.admin_state_rules import initial_states, notable_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
+from lb.policy.view import ServerName
 from tests.unit.lb.view.test_servers_state import row, worker
 
 A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
