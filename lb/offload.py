@@ -11,7 +11,7 @@ import trio
 MAX_INLINE_SERVERS = 300
 """Up to this many servers, a computation takes milliseconds, and a thread would only add latency."""
 BYTES_PER_SERVER = 80
-"""The approximate length of a server's line in haproxy.cfg or in one of HAProxy's tables."""
+"""The approximate length of a server's line in one of HAProxy's tables."""
 
 Arguments = TypeVarTuple("Arguments")
 Result = TypeVar("Result")
@@ -24,6 +24,6 @@ async def offload(servers: int, compute: Callable[[*Arguments], Result], *argume
     return await trio.to_thread.run_sync(compute, *arguments)
 
 
-def servers_in(text: str | bytes) -> int:
-    """Estimate how many servers a configuration or a table has."""
-    return len(text) // BYTES_PER_SERVER
+def servers_in(table: str) -> int:
+    """Estimate how many servers one of HAProxy's tables has."""
+    return len(table) // BYTES_PER_SERVER

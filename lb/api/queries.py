@@ -12,7 +12,7 @@ from gossip.agent.http.message import Request, Response, as_json, as_long_json, 
 from gossip.errors import ConfigError
 from lb.api.diff import unified
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.parser import digest_variable, file_digest
+from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest
 from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import PolicyPhase
 from lb.state_files.directory import SwapError
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
     from lb.controller import Controller
     from lb.haproxy.balancer import HAProxyBalancer
+    from lb.haproxy.config.parsed_config import ParsedConfig
     from lb.haproxy.files.history import History, HistoryEntry
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.haproxy.sync.target import SyncTarget
@@ -76,7 +77,7 @@ class QueryHandlers:
         content, desired = await self._read_file(), self._applier.desired
         return {
             "file": file_digest(content) if content else "",
-            "worker": await self._running(desired.content if desired else b""),
+            "worker": await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE),
             "plan": file_digest(desired.content) if desired else "",
         }
 
@@ -86,15 +87,15 @@ class QueryHandlers:
         except SwapError:
             return b""
 
-    async def _running(self, content: bytes) -> str:
+    async def _running(self, variable: str) -> str:
         try:
-            return await self._target.haproxy.runtime.digest(digest_variable(content)) or ""
+            return await self._target.haproxy.runtime.digest(variable) or ""
         except HAProxyError:
             return ""
 
-    async def _runs(self, content: bytes) -> bool:
-        """Return whether the worker runs `content`. haproxy.cfg has it earlier if the reload is delayed."""
-        return await self._running(content) == file_digest(content)
+    async def _runs(self, config: ParsedConfig) -> bool:
+        """Return whether the worker runs `config`. haproxy.cfg has it earlier if the reload is delayed."""
+        return await self._running(config.digest_variable) == file_digest(config.content)
 
     def _verdict(self, status: dict[str, object], digests: dict[str, str]) -> str:
         if self._applier.freeze is not None:
@@ -129,7 +130,7 @@ class QueryHandlers:
         except ConfigError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
         is_pending = desired is not None and (
-            desired.content != present or not await self._runs(desired.content)
+            desired.content != present or not await self._runs(desired.config)
         )
         return as_json(
             {

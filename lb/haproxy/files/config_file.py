@@ -136,7 +136,7 @@ class ConfigFile:
                 replaced and cannot be used.
         """
         self.files.check()
-        return self._read(self.target.name)
+        return self.read_sibling(self.target.name)
 
     def read_good(self) -> bytes | None:
         """Return the last known good configuration, or None if it is missing or unreadable."""
@@ -148,7 +148,7 @@ class ConfigFile:
         Raises:
             SwapError: the file cannot be read or exceeds `MAX_CONFIG_BYTES`.
         """
-        return self._read(name)
+        return self.files.read(name, MAX_CONFIG_BYTES)
 
     def validate(self, content: bytes) -> tuple[str, ...]:
         """Validate `content` with HAProxy and return HAProxy's warnings. The target is not changed.
@@ -186,7 +186,7 @@ class ConfigFile:
         with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
             if should_validate:
                 self._validate(candidate)
-            if self._read(candidate.name) != content:
+            if self.read_sibling(candidate.name) != content:
                 reason = "differs from what was written to it: another process is changing it"
                 raise SwapError(f"{candidate} {reason}")
             if may_replace is not None and self.read() not in may_replace:
@@ -269,7 +269,7 @@ class ConfigFile:
     def _hide_existing(self, name: str) -> bool:
         """Apply `_hide` to a file. A file that cannot be read counts as hidden."""
         with suppress(OSError, SwapError):
-            content = self._read(name) or b""
+            content = self.read_sibling(name) or b""
             with os.fdopen(self.files.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
                 return self._hide(file.fileno(), name, content)
         return True
@@ -311,13 +311,10 @@ class ConfigFile:
             extra = {"file": self.target, "lost": ",".join(self._lost)}
             log.warning("this user may not keep all that the file had", extra=extra)
 
-    def _read(self, name: str) -> bytes | None:
-        return self.files.read(name, MAX_CONFIG_BYTES)
-
     def _read_optional(self, name: str) -> bytes | None:
         """Return the content of an optional file. If it is unreadable, log a warning and return None."""
         try:
-            return self._read(name)
+            return self.read_sibling(name)
         except SwapError as error:
             log.warning("cannot read a file of an earlier run", extra={"reason": str(error)})
             return None
