@@ -20,6 +20,8 @@ from tests.compat import surface
 
 HERE = Path(__file__).parent
 GONE = "nothing"
+NO_DEFAULT = "no default"
+"""Stands for null, which `changes.toml` cannot express."""
 CHANGES = tomllib.loads((HERE / "changes.toml").read_text())
 
 VERSIONS = sorted((HERE / "released").iterdir())
@@ -49,7 +51,7 @@ def differences(then: object, now: object, path: str) -> Iterator[tuple[str, obj
         if not isinstance(now, str) or not accepts(now, then):
             yield path, now
     elif now != then:
-        yield path, now
+        yield path, NO_DEFAULT if now is None else now
 
 
 def accepts(now: str, then: str) -> bool:
