@@ -124,8 +124,7 @@ class StatusReporter:
         backends = self._backends(view)
         servers = await collect_in_batches(map(rows.row, planned))
         refused = await offload(len(servers), self._controller.decisions.refused)
-        releases = await offload(len(servers), count_releases, self._controller.decisions)
-        stopped = self._stopped_releases(view, releases)
+        releases, stopped = await self._releases(view)
         severity, text = NO_STATISTICS if error else headline(backends, self._other_problems(stopped))
         has_begun = bool(view.servers or self._controller.state)
         return {
@@ -151,9 +150,8 @@ class StatusReporter:
         """Return the metrics."""
         view, _ = await self._view()
         backends = self._backends(view)
-        releases = await offload(len(view.servers), count_releases, self._controller.decisions)
-        families = backend_metrics(backends)
-        families += release_metrics(backends, releases, self._stopped_releases(view, releases))
+        releases, stopped = await self._releases(view)
+        families = backend_metrics(backends) + release_metrics(backends, releases, stopped)
         await trio.lowlevel.checkpoint()
         now, names = trio.current_time(), set(self._backend_names())
         families += server_metrics(view.servers, names, self._observer.error_rates, now)
@@ -253,9 +251,11 @@ class StatusReporter:
 
     def _health_lines(self, view: WorkerView) -> list[HealthLine]:
         backends, releases = self._backends(view), count_releases(self._controller.decisions)
+        snapshot = self._snapshot(view)
+        stopped = [found for each in releases for found in snapshot.backend(each.backend).stopped_releases()]
         return [
             *(backend.line for backend in backends),
-            *self._other_problems(self._stopped_releases(view, releases)),
+            *self._other_problems(stopped),
             *(HealthLine(Severity.OK, each.text) for each in releases),
         ]
 
@@ -318,14 +318,19 @@ class StatusReporter:
             self._backend_names(), view, self._sources.in_maintenance(), trio.current_time()
         )
 
-    def _stopped_releases(
-        self, view: WorkerView, releases: Sequence[BackendReleases]
-    ) -> list[StoppedRelease]:
-        """Return the releases whose deploys are rejected. Backends without a named release cost nothing."""
-        snapshot = Snapshot(
-            self._controller.decisions, view.servers, self._observer.error_rates, trio.current_time()
-        )
-        return [stopped for each in releases for stopped in snapshot.backend(each.backend).stopped_releases()]
+    async def _releases(self, view: WorkerView) -> tuple[list[BackendReleases], list[StoppedRelease]]:
+        """Return the named releases of each backend, and the releases whose deploys are rejected."""
+        decisions = self._controller.decisions
+        releases = await offload(len(decisions.plan.servers), count_releases, decisions)
+        snapshot, stopped = self._snapshot(view), list[StoppedRelease]()
+        for each in releases:
+            await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds
+            stopped += snapshot.backend(each.backend).stopped_releases()
+        return releases, stopped
+
+    def _snapshot(self, view: WorkerView) -> Snapshot:
+        decisions, rates = self._controller.decisions, self._observer.error_rates
+        return Snapshot(decisions, view.servers, rates, trio.current_time())
 
     def _rows(self, view: WorkerView) -> ServerRows:
         decisions, rates = self._controller.decisions, self._observer.error_rates
