@@ -71,11 +71,6 @@ class ParsedConfig(Struct, frozen=True, eq=False):
         """Return a short description, because the content may be megabytes long and contain secrets."""
         return f"ParsedConfig({len(self.content)} bytes, {len(self.servers)} servers, digest {self.digest})"
 
-    def differing_servers(self, other: "ParsedConfig") -> set[ServerName]:
-        """Return the servers whose lines differ in `other`, or that only one of the two has."""
-        changed = {name for name, line in self.servers.items() if other.servers.get(name) != line}
-        return changed | (other.servers.keys() - self.servers.keys())
-
 
 def parse_config(content: bytes) -> ParsedConfig:
     """Parse `content`. This never fails, because HAProxy decides what is valid."""

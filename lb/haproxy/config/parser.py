@@ -247,11 +247,6 @@ def embedded_digest(content: bytes) -> str | None:
     return find_digest(content)[1]
 
 
-def digest_variable(content: bytes) -> str:
-    """Return the name of the environment variable that holds the digest of `content`."""
-    return find_digest(content)[0]
-
-
 def count_digests(content: bytes) -> int:
     """Return how many lines set `DIGEST_VARIABLE`. A generated file needs exactly one to be verifiable."""
     return len(_LB_DIGEST.findall(content))

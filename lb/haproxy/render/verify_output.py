@@ -6,7 +6,7 @@ must either equal the corresponding line of a file rendered without members (sec
 `stats`, `setenv` …) or be the only `server` line of a server in the plan.
 
 Input: the file, the file rendered without members, the plan. Output: a list of problems; the caller
-(`lb.controller`) refuses the file if there is any.
+(`lb.haproxy.balancer`) refuses the file if there is any.
 """
 
 import re
@@ -55,7 +55,7 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     findings = [f"line {number}: control character" for number, line in lines if _CONTROL.search(line)]
     findings += [
         f"server {name} of backend {backend} is already defined by the template: reserve its name"
-        for backend, name in _name_conflicts(reference, plan)
+        for backend, name in sorted(expected.keys() & _server_keys(reference))
     ]
     rest: list[tuple[int, str]] = []
     for number, line, section in _in_backends(lines):
@@ -70,13 +70,6 @@ def inspect(content: bytes, reference: bytes, plan: Plan) -> tuple[str, ...]:
     findings += _compare(rest, [line for _, line in _lines(reference)])
     findings += [f"no server line for {name} in backend {backend}" for backend, name in expected]
     return tuple(findings[:MAX_FINDINGS])
-
-
-def _name_conflicts(reference: bytes, plan: Plan) -> list[tuple[str, str]]:
-    """Return the backend and name of each server that both the template and `plan` have."""
-    own = _server_keys(reference)
-    backends = {backend for backend, _ in own}
-    return sorted(own & {(b.name, s.name) for b in plan.backends if b.name in backends for s in b.servers})
 
 
 def _server_keys(content: bytes) -> frozenset[tuple[str, str]]:

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable, Set
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile
@@ -33,13 +32,6 @@ _LINE_OF_SETTING = {
 """The start of the line in haproxy.cfg that does the same as each setting."""
 
 
-class TakeOver(Struct, frozen=True):
-    """The result of a take-over: the path of the backup, and what was carried over or lost."""
-
-    backup: Path
-    adoption: ImportResult
-
-
 def rejection_message(file: ConfigFile) -> str:
     """Return the error message for a file that gossip-lb did not write and may not replace."""
     return (
@@ -51,10 +43,11 @@ def rejection_message(file: ConfigFile) -> str:
 
 def take_over(
     file: ConfigFile, admin_socket: str, *, allowed: bool, refuse: Callable[[Carried], str] = lambda _: ""
-) -> TakeOver | None:
-    """Back up a hand-written haproxy.cfg and save its settings. Return None if there is no such file.
+) -> Path | None:
+    """Back up a hand-written haproxy.cfg and save its settings.
 
-    haproxy.cfg itself is not changed. `file` must be open. See `keep_accepted` for `refuse`.
+    Return the path of the backup, or None if there is no such file. haproxy.cfg itself is not changed.
+    `file` must be open. See `keep_accepted` for `refuse`.
 
     Raises:
         ConfigError: the file is hand-written and a take-over is not `allowed`.
@@ -72,7 +65,7 @@ def take_over(
     file.write_sibling(CARRIED_NAME, msgspec.json.format(msgspec.json.encode(adoption.carried)) + b"\n")
     extra = {"file": file.target, "copy": backup, "lost": len(adoption.lost)}
     log.warning("foreign configuration file taken over", extra={"event": "lb.take_over", **extra})
-    return TakeOver(backup, adoption)
+    return backup
 
 
 def keep_accepted(adoption: ImportResult, refuse: Callable[[Carried], str]) -> ImportResult:

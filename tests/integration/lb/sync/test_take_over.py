@@ -59,13 +59,13 @@ def test_original_is_kept_byte_for_byte_before_anything_is_replaced(
 ) -> None:
     if os.geteuid() == 0:
         os.chown(target, 12, 34)
-    done = take_over(file, SOCKET, allowed=True)
-    assert done is not None
+    backup = take_over(file, SOCKET, allowed=True)
+    assert backup is not None
     assert target.read_bytes() == FOREIGN
     file.swap(OURS)
-    assert done.backup.parent == target.parent
-    assert done.backup.read_bytes() == FOREIGN
-    status, wanted = done.backup.stat(), target.stat()
+    assert backup.parent == target.parent
+    assert backup.read_bytes() == FOREIGN
+    status, wanted = backup.stat(), target.stat()
     assert (stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid) == (
         0o604,
         wanted.st_uid,
@@ -92,8 +92,7 @@ def test_repeated_take_over_makes_no_second_backup(file: ConfigFile, target: Pat
     first = take_over(file, SOCKET, allowed=True)
     second = take_over(file, SOCKET, allowed=True)
     assert first is not None
-    assert second is not None
-    assert first.backup == second.backup
+    assert first == second
 
 
 @pytest.mark.parametrize("content", [None, OURS, OURS + b"# edited\n"])
