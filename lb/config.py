@@ -124,6 +124,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             "Address on which HAProxy accepts client requests. :PORT includes IPv6.",
             "--listen",
             "HOST:PORT",
+            default="*:80",
             is_live=True,
         ),
     ] = ()
@@ -362,18 +363,22 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             at_least=1,
         ),
     ] = None
-    port_tag: Annotated[str, Setting("Name of the tag that holds a server's port.", "--port-tag", "TAG")] = (
-        "port"
-    )
+    port_tag: Annotated[
+        str, Setting("Name of the tag that contains a server's port.", "--port-tag", "TAG")
+    ] = "port"
     weight_tag: Annotated[
-        str | None, Setting("Name of the tag that holds a server's weight.", default="none")
+        str | None, Setting("Name of the tag that contains a server's weight.", default="none")
     ] = None
     backend_tag: Annotated[
         str | None, Setting("Name of the tag that selects a server's backend.", default="none")
     ] = None
     backends: Annotated[
         tuple[str, ...],
-        Setting("Name of an HAProxy backend whose servers gossip-lb manages.", "--backend", "NAME"),
+        Setting(
+            "HAProxy backend that gossip-lb manages. Members join it with --service NAME=PORT.",
+            "--backend",
+            "NAME",
+        ),
     ] = BACKENDS
     routes: Annotated[
         dict[str, str],

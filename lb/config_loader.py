@@ -19,8 +19,15 @@ from gossip.errors import ConfigError
 from gossip.safe_read import parse_toml, read_text
 from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import Merged, merge, replacement_warnings
-from gossip.settings.setting import Implied, settings_of
-from gossip.settings.source import Source, environment_source, flag_source, foreign_variables, table_source
+from gossip.settings.setting import Implied
+from gossip.settings.source import (
+    Source,
+    environment_source,
+    flag_source,
+    foreign_variables,
+    setting_of_key,
+    table_source,
+)
 from lb.config import MAX_SOCKET_PATH, TEMPLATE_SETTINGS, LbConfig
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
 from lb.haproxy.render.renderer import STRICT_KEYWORD, STRICT_REASON, Frontend, check_backends
@@ -222,12 +229,13 @@ def _read_file(path: Path) -> tuple[Source, Source]:
     if not isinstance(table, dict):
         raise ConfigError(f"{path}: {TABLE} must be a table: write [{TABLE}]")
     # --print-config prints the agent's unused setting `role` with an empty value.
-    if misplaced := [key for key, value in content.items() if key in settings_of(LbConfig) and value != ""]:
-        key = misplaced[0]
-        advice = f"write [lb.{key}]" if isinstance(content[key], dict) else "move it below [lb]"
-        raise ConfigError(f"{path}: {key} is a setting of the load balancer: {advice}")
-    if misplaced := sorted(table.keys() & settings_of(AgentConfig).keys() - settings_of(LbConfig).keys()):
-        raise ConfigError(f"{path}: {misplaced[0]} is a setting of the agent: move it to the top of the file")
+    for key, value in content.items():
+        if value != "" and setting_of_key(LbConfig, key, value):
+            advice = f"write [lb.{key}]" if isinstance(value, dict) else "move it below [lb]"
+            raise ConfigError(f"{path}: {key} is a setting of the load balancer: {advice}")
+    for key, value in table.items():
+        if setting_of_key(AgentConfig, key, value) and not setting_of_key(LbConfig, key, value):
+            raise ConfigError(f"{path}: {key} is a setting of the agent: move it to the top of the file")
     source = table_source(LbConfig, path, table, TABLE)
     haproxy = source.values.get("haproxy")
     for key in RENDER_ONLY:

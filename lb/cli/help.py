@@ -60,8 +60,18 @@ _HAPROXY_OPTIONS: OptionGroups = {
         "mode",
         "min_reload_interval",
     ),
-    "Choosing servers": ("allowed_networks", "role", "port_tag", "default_port"),
+    "Choosing servers": ("allowed_networks",),
+    "For members that have Serf-style role and port tags instead of --service": (
+        "role",
+        "port_tag",
+        "default_port",
+    ),
 }
+COMMON_CHECK_OPTIONS = (
+    *("listen", "backends", "routes", "health_check"),
+    *("config_path", "take_over", "start_haproxy", "lb_config_file"),
+)
+COMMON_RUN_OPTIONS = (*COMMON_CHECK_OPTIONS, "retry_join", "encrypt_file", "bind", "http", "print_config")
 RUN_OPTIONS: OptionGroups = {**_TRAFFIC_OPTIONS, **CLUSTER_OPTIONS, **_HAPROXY_OPTIONS, **OTHER_AGENT_OPTIONS}
 CHECK_OPTIONS: OptionGroups = {**_TRAFFIC_OPTIONS, **_HAPROXY_OPTIONS, "Other options": (UNLISTED,)}
 CLIENT_OPTIONS: OptionGroups = {

@@ -26,7 +26,14 @@ from gossip.cli.simulator.command import sim_commands
 from gossip.escape import one_line
 from gossip.version import build
 from lb.cli.commands import COMMANDS, lb_config_option
-from lb.cli.help import CHECK_OPTIONS, COMMAND_TABLE, ENVIRONMENT_PREFIX, RUN_OPTIONS
+from lb.cli.help import (
+    CHECK_OPTIONS,
+    COMMAND_TABLE,
+    COMMON_CHECK_OPTIONS,
+    COMMON_RUN_OPTIONS,
+    ENVIRONMENT_PREFIX,
+    RUN_OPTIONS,
+)
 
 if TYPE_CHECKING:
     from gossip.sim.plugins import Riders
@@ -88,6 +95,7 @@ def cli() -> None:
         1: "gossip-lb failed, or stopped without leaving the cluster.",
     },
     option_groups=RUN_OPTIONS,
+    common_options=COMMON_RUN_OPTIONS,
 )
 @cli.command("run", cls=SettingsCommand, settings=_all_flags, without_flag=_all_variables)
 @lb_config_option
@@ -102,10 +110,10 @@ def run_balancer(
     --start-haproxy. HAProxy keeps serving when gossip-lb exits (see --stop-haproxy-on-exit). SIGHUP reloads
     the template and the settings.
 
-    Each setting can also be given as the environment variable shown, or in the --lb-config file
-    (GOSSIP_LB_CONFIG): GOSSIP_LB_* settings in its [lb] table, the others at its top. The key in the file is
-    the variable's name in lower case, without the prefix. The tables [lb.https], [lb.backend.NAME] and
-    [lb.haproxy] have no flags or variables. The systemd unit and the image read /etc/gossip/lb.toml.
+    A setting can also be an environment variable, or a key in the --lb-config file (GOSSIP_LB_CONFIG). The
+    systemd unit and the image read /etc/gossip/lb.toml. --listen is GOSSIP_LB_LISTEN, and listen in the table
+    [lb]. The agent's --retry-join is GOSSIP_RETRY_JOIN, and retry_join at the top of the file. The tables
+    [lb.https], [lb.backend.NAME] and [lb.haproxy] have no flags or variables.
     """
     overrides, lb_overrides = _split(flags)
     if print_config:
@@ -145,6 +153,7 @@ def stop_haproxy(lb_config_file: Path | None, **flags: object) -> int:
     "gossip-lb check --backend nodes",
     exit_codes={0: "No check failed. There may be warnings.", 1: "At least one check failed."},
     option_groups=CHECK_OPTIONS,
+    common_options=COMMON_CHECK_OPTIONS,
 )
 @cli.command(cls=SettingsCommand, settings=_lb_flags, without_flag=_lb_variables)
 @lb_config_option

@@ -26,6 +26,11 @@ only in a file. The variables `GOSSIP_CONFIG_FILE` and `GOSSIP_LB_CONFIG` stand 
 `--lb-config`. Without them, `agent.toml` or `lb.toml` is read from the directory `GOSSIP_SETTINGS_DIR`,
 which the services and images set to `/etc/gossip`.
 
+The name of a flag is also accepted as the key and in the variable. For example, `--node` is `node` or
+`node_name` in a TOML file, and `GOSSIP_NODE` or `GOSSIP_NODE_NAME`. It is an error to give the two names
+different values in one file, or in the environment. Versions before 0.2.0 accept only the key in the tables
+below. In `[lb]`, write `backends` instead of `backend` if the file has `[lb.backend.NAME]` tables.
+
 If a setting is given more than once, the later source in this list wins:
 
 1. The default.

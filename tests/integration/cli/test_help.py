@@ -69,17 +69,13 @@ def test_examples_use_only_flags_that_exist(path):
     [("gossip agent", AgentConfig, "GOSSIP_"), ("gossip-lb run", LbConfig, "GOSSIP_LB_")],
 )
 def test_help_names_the_variable_of_every_setting_that_has_an_effect(path, kind, prefix, help_of):
-    shown = set(
-        re.findall(
-            r"GOSSIP_[A-Z0-9_]+", help_of(path, "--help-all" if COMMANDS[path].common_options else "--help")
-        )
-    )
+    shown = set(re.findall(r"GOSSIP_[A-Z0-9_]+", help_of(path, "--help-all")))
     for name, item in settings_of(kind).items():
         for variable in item.variables(prefix):
             assert (variable in shown) == (name not in OBSOLETE_SETTINGS), variable
 
 
-@pytest.mark.parametrize("path", ["gossip agent"])
+@pytest.mark.parametrize("path", ["gossip agent", "gossip-lb run", "gossip-lb check"])
 def test_short_help_has_the_common_flags_and_help_all_has_every_flag(path, help_of):
     command = COMMANDS[path]
     options = [param for param in command.get_params(click.Context(command)) if not param.hidden]

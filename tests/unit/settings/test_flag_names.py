@@ -123,3 +123,12 @@ def test_backend_names_the_backends_unless_it_is_a_table(tmp_path):
 def test_kubernetes_links_of_a_service_named_gossip_do_not_set_the_service():
     links = {"GOSSIP_SERVICE_HOST": "10.0.0.1", "GOSSIP_SERVICE_PORT": "7946"}
     assert load_config({}, [], links | {"GOSSIP_SERVICE": "shop=8001"}).tags == {"svc.shop": "8001"}
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [('[lb]\nnode = "a"', "move it to the top of the file"), ('route = "*=web"', "move it below")],
+)
+def test_flag_name_in_the_wrong_part_of_the_file_is_pointed_to_the_right_part(text, advice, tmp_path):
+    with pytest.raises(ConfigError, match=advice):
+        from_file(tmp_path, text, lambda path: load_lb_config({}, path, {}))
