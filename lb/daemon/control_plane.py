@@ -98,4 +98,5 @@ class ControlPlane:
             nursery.start_soon(self._replication.run)
             nursery.start_soon(drains.run)
             nursery.start_soon(self.drift.run)
+            nursery.start_soon(self.reporter.run)
             await serve(self._socket_path, self._routes)

@@ -66,6 +66,8 @@ log = logging.getLogger("lb")
 NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
 OUTAGE_CHECK_INTERVAL = 0.9
 """Minimum seconds between two checks for outages. It is just below the interval of an idle poll."""
+MAX_WAITING_QUERIES = 64
+"""Health queries that may wait for their responses. Further queries get no response."""
 _PHASE_PROBLEMS = {
     PolicyPhase.HELD: "a change of servers is delayed",
     PolicyPhase.DEGRADED: "no contact with the cluster",
@@ -112,7 +114,15 @@ class StatusReporter:
         self._next_outage_check = -math.inf
         controller.on_decision.append(self._record_decision)
         observer.listeners.append(self._observe)
-        agent.queries.respondents.append(self._respond)
+        self._asked, self._waiting_queries = trio.open_memory_channel["IncomingQuery"](MAX_WAITING_QUERIES)
+        agent.queries.respondents.append(self._receive)
+
+    async def run(self) -> None:
+        """Respond to ``gossip status`` and ``gossip top`` until cancelled."""
+        async for query in self._waiting_queries:
+            lines = await self._health_lines(query)
+            with suppress(LocalProtocolError):  # the query has expired, and the client will repeat it
+                self._queries.respond(query, encode_health(lines))
 
     async def read(self) -> dict[str, object]:
         """Return the status, as ``/v1/lb`` serves it."""
@@ -232,27 +242,20 @@ class StatusReporter:
             "has_only_redirects": backend.has_only_redirects,
         }
 
-    def _respond(self, query: IncomingQuery) -> None:
-        """Respond to ``gossip status`` and ``gossip top``."""
-        if query.name not in (HEALTH, HOST_HEALTH):
-            return
+    def _receive(self, query: IncomingQuery) -> None:
+        if query.name in (HEALTH, HOST_HEALTH):
+            with suppress(trio.WouldBlock):
+                self._asked.send_nowait(query)
+
+    async def _health_lines(self, query: IncomingQuery) -> list[HealthLine]:
         view = self._observer.latest
         if view.identity is None:
-            lines = [NO_STATISTICS]
-        elif query.name == HEALTH:
-            lines = self._health_lines(view)
-        else:
-            own = [
-                each for each in self._controller.decisions.plan.servers if each.member == query.source_node
-            ]
-            lines = list(map(self._rows(view).line, own))
-        with suppress(LocalProtocolError):  # the query has expired, and the client will repeat it
-            self._queries.respond(query, encode_health(lines))
-
-    def _health_lines(self, view: WorkerView) -> list[HealthLine]:
-        backends, releases = self._backends(view), count_releases(self._controller.decisions)
-        snapshot = self._snapshot(view)
-        stopped = [found for each in releases for found in snapshot.backend(each.backend).stopped_releases()]
+            return [NO_STATISTICS]
+        if query.name == HOST_HEALTH:
+            servers, rows = self._controller.decisions.plan.servers, self._rows(view)
+            return [rows.line(each) for each in servers if each.member == query.source_node]
+        backends = self._backends(view)
+        releases, stopped = await self._releases(view)
         return [
             *(backend.line for backend in backends),
             *self._other_problems(stopped),
@@ -322,15 +325,12 @@ class StatusReporter:
         """Return the named releases of each backend, and the releases whose deploys are rejected."""
         decisions = self._controller.decisions
         releases = await offload(len(decisions.plan.servers), count_releases, decisions)
-        snapshot, stopped = self._snapshot(view), list[StoppedRelease]()
+        snapshot = Snapshot(decisions, view.servers, self._observer.error_rates, trio.current_time())
+        stopped: list[StoppedRelease] = []
         for each in releases:
             await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds
             stopped += snapshot.backend(each.backend).stopped_releases()
         return releases, stopped
-
-    def _snapshot(self, view: WorkerView) -> Snapshot:
-        decisions, rates = self._controller.decisions, self._observer.error_rates
-        return Snapshot(decisions, view.servers, rates, trio.current_time())
 
     def _rows(self, view: WorkerView) -> ServerRows:
         decisions, rates = self._controller.decisions, self._observer.error_rates
