@@ -95,7 +95,7 @@ async def _choose_for_undrain(steps: Steps) -> None:
     held = [target for hold in holds_in(tags) for target in hold.targets]
     if not (options.services or own or held):
         raise ConfigError(
-            "this agent announces no service: run 'gossip undrain' on the drained host, "
+            "this agent advertises no service: run 'gossip undrain' on the drained host, "
             "or end a 'gossip-lb drain' with 'gossip-lb undrain NAME'"
         )
     try:
@@ -141,9 +141,9 @@ async def _bring_back(steps: Steps) -> str:
     if targets := [target for target in steps.targets if target not in held]:
         await steps.warn_without_balancers()
         poll = await steps.wait_until_used(targets, deadline)
-        where = f"in rotation at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "announced"
+        where = f"in rotation at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "advertised"
         if unused := poll.having(Verdict.WITHHELD) or ({} if steps.confirmed_by else poll.reports):
-            where = f"announced, but not in rotation everywhere ({reasons(unused)})"
+            where = f"advertised, but not in rotation everywhere ({reasons(unused)})"
         notes.insert(0, f"{labels(targets)} {where}")
     return "; ".join(notes) or "nothing is drained"
 

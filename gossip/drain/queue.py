@@ -68,7 +68,8 @@ class Queue:
                 return hold
             if steps.host.now() >= self._deadline:
                 waited = f"{steps.options.turn_timeout:g} s (--turn-timeout)"
-                raise RolloutError(Result.NOT_STARTED, f"no turn after {waited}: see 'gossip-lb status'")
+                reason = f"other deploys were still ahead after {waited}: see 'gossip-lb status'"
+                raise RolloutError(Result.NOT_STARTED, reason)
             if verdict is Turn.FREE:
                 hold = hold.in_phase(Phase.CLAIMING)
             elif verdict is Turn.TAKEN:
@@ -103,7 +104,7 @@ class Queue:
                 return Turn.FREE, 0
             steps.say(reasons(poll.pending), "waiting")
             if steps.host.now() >= deadline:
-                reason = f"the turn was not confirmed ({reasons(poll.pending)})"
+                reason = f"the start of this deploy was not confirmed ({reasons(poll.pending)})"
                 raise RolloutError(Result.NOT_STARTED, reason)
 
     async def _wait_for_progress(self, before: ClusterView, count: int) -> None:

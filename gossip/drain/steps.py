@@ -20,7 +20,7 @@ MIN_YIELD, MAX_YIELD = 1.0, 5.0
 """The range of the random time for which a host lets other hosts go first."""
 JOIN_TIME = 5.0
 PROBE_INTERVAL = 0.2
-NOT_ANNOUNCED = "the agent does not announce this service"
+NOT_ADVERTISED = "the agent does not advertise this service"
 _DEFAULT_REASONS = {
     Verdict.PENDING: "not done yet",
     Verdict.NOT_MINE: "has no such server",
@@ -144,12 +144,14 @@ class Steps:
                 "use a shorter name, name fewer services with --service, or remove some tags"
             )
         if not self.own.has_tag:
-            self.warn(f"this agent's tags have no room for the {kind}: it takes no turn, and status omits it")
+            self.warn(f"this agent's tags have no room for the {kind}: it waits for no other deploy")
         if hold.release and (names := self.balancers.older_than(RELEASE_VERSION)):
             self.warn(f"{', '.join(names)}: an earlier version, which does not stop a bad release")
         outdated = self.balancers.older_than(HOLD_VERSION)
         if outdated and kind is Kind.DEPLOY:
-            self.warn(f"{', '.join(outdated)}: an earlier version, which confirms no turn and no fresh check")
+            self.warn(
+                f"{', '.join(outdated)}: an earlier version, which confirms neither the order of deploys nor a new check"
+            )
         if (outdated or not self.own.has_tag) and any(target.endpoint for target in self.targets):
             self.warn("single instances cannot be drained in this cluster: draining all instances")
             self.targets = tuple(dict.fromkeys(Target(target.service) for target in self.targets))
@@ -276,7 +278,7 @@ class Steps:
     async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
         found = endpoints(tags, host, [target])
         if not found and not (target.is_role and target.tag in advertised(tags)):
-            return NOT_ANNOUNCED
+            return NOT_ADVERTISED
         for endpoint in found:
             for check in self.options.check or ("",):
                 result = await self.host.probe(endpoint, check, self._check_headers.get(target, {}))

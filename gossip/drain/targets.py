@@ -49,7 +49,7 @@ def choose_targets(
     own = all_targets(tags, role_tag)
     if not own and not named:
         raise ConfigError(
-            "this agent announces no service: give it '--service NAME=PORT', or the tags role and port"
+            "this agent advertises no service: give it '--service NAME=PORT', or the tags role and port"
         )
     chosen = {target: target for target in named or own}
     for target in named:

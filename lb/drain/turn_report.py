@@ -113,7 +113,7 @@ def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> 
         reason = f"behind {members} ({backend.name} deploys {limit} at a time)"
         return Report(Verdict.QUEUED, reason, ahead=len(others) - limit + 1)
     if verdict is Turn.CONTESTED:
-        return Report(Verdict.PENDING, f"{members} asked for the same turn")
+        return Report(Verdict.PENDING, f"{members} wanted to deploy at the same time")
     if len(unavailable) < backend.limit:
         return Report(Verdict.YES)
     unhealthy = f"{backend.name} is unhealthy on {_names(unavailable)}"

@@ -55,7 +55,11 @@ def common_options(command: Callable[P, R]) -> Callable[P, R]:
         help="Only this service, or only its instance at PORT. Repeatable.  [default: all services]",
     )
     role_tag = click.option(
-        "--role-tag", default="role", show_default=True, help="The role_tag setting of the load balancers."
+        "--role-tag",
+        default="role",
+        metavar="NAME",
+        show_default=True,
+        help="For Serf-style role and port tags: the load balancers' role_tag setting.",
     )
     require_all = click.option(
         "--require-all-balancers", is_flag=True, help="Fail if any load balancer has left or failed."
@@ -87,7 +91,7 @@ check_option = click.option(
     "pssh -t 0 -h hosts gossip deploy --release v42 --soak 30s -- ./release.sh v42",
     exit_codes={
         0: "COMMAND succeeded, and every load balancer has checked the services again.",
-        1: "The agent cannot be reached. Also, COMMAND's own exit code is passed on.",
+        1: "The agent cannot be reached. If COMMAND fails, its own exit code is returned.",
         124: "The deploy was cancelled, timed out or is unhealthy. The last line says whether COMMAND ran.",
         127: "COMMAND could not be started.",
     },
@@ -97,7 +101,7 @@ check_option = click.option(
 @click.option(
     "--release",
     metavar="NAME",
-    help="The name of what COMMAND installs. Once it has taken out max_unavailable hosts, its deploys stop.",
+    help="Name of the version that COMMAND installs. It stops once it has failed on max_unavailable hosts.",
 )
 @click.option("--force", is_flag=True, help="Deploy even if the release has been stopped.")
 @check_option
@@ -162,7 +166,7 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
 @documented(
     "gossip undrain --service shop",
     exit_codes={
-        0: "This host drains the services no longer. The last line says if 'gossip-lb drain' still does.",
+        0: "This host no longer drains the services. The last line says if 'gossip-lb drain' still does.",
         124: "A service is not ready, or a load balancer did not confirm a new health check.",
     },
 )

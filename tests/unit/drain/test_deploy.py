@@ -78,7 +78,7 @@ def test_a_role_is_deployed_under_the_name_of_its_backend():
         (WEB, ["web=81"], "no instance 81: it has 80"),
         (WEB, ["web=eighty"], "write NAME"),
         (WEB, ["@role"], "write NAME"),
-        ({"role": "lb"}, [], "announces no service"),
+        ({"role": "lb"}, [], "advertises no service"),
         (WEB | {"padding": "x" * 440}, [], "no room for the release v2"),
     ],
 )
@@ -95,8 +95,8 @@ def test_a_mistake_is_reported_before_anything_changes(tags, services, message):
 @pytest.mark.parametrize(
     ("question", "report", "result", "words"),
     [
-        (TURN, QUEUED, Result.NOT_STARTED, "no turn after 20 s"),
-        (TURN, None, Result.NOT_STARTED, "the turn was not confirmed (lb: no response)"),
+        (TURN, QUEUED, Result.NOT_STARTED, "still ahead after 20 s"),
+        (TURN, None, Result.NOT_STARTED, "was not confirmed (lb: no response)"),
         (TURN, Report(Verdict.CANCELLED, "v2 is stopped"), Result.CANCELLED, "because v2 is stopped"),
         (DRAIN, Report(Verdict.CANCELLED, "v2 is stopped"), Result.CANCELLED, "because v2 is stopped"),
         (DRAIN, None, Result.NOT_STARTED, "still in use after 60 s (lb: no response)"),
@@ -344,7 +344,7 @@ def test_a_service_that_is_ready_is_not_kept_drained_but_the_outcome_says_what_i
 
 def test_a_service_that_the_command_has_removed_is_not_ready(host):
     host.on_command = lambda: host.tags.pop("out.web")
-    assert "does not announce this service" in host.run().message
+    assert "does not advertise this service" in host.run().message
 
 
 def test_a_drain_from_before_the_deploy_outlasts_it(host):

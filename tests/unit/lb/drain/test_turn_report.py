@@ -68,7 +68,7 @@ def test_an_earlier_claim_waits_until_a_later_claim_is_withdrawn():
     balancer = Balancer()
     balancer.turn("a")
     assert balancer.turn("b").verdict is QUEUED
-    assert balancer.turn("a").reason == "b asked for the same turn"
+    assert balancer.turn("a").reason == "b wanted to deploy at the same time"
     balancer.hold("b", Phase.WAITING)
     assert balancer.turn("a").verdict is YES
 
