@@ -149,9 +149,7 @@ class Steps:
             self.warn(f"{', '.join(names)}: an earlier version, which does not stop a bad release")
         outdated = self.balancers.older_than(HOLD_VERSION)
         if outdated and kind is Kind.DEPLOY:
-            self.warn(
-                f"{', '.join(outdated)}: an earlier version, which confirms neither the order of deploys nor a new check"
-            )
+            self.warn(f"{', '.join(outdated)}: an earlier version, which confirms no order and no new check")
         if (outdated or not self.own.has_tag) and any(target.endpoint for target in self.targets):
             self.warn("single instances cannot be drained in this cluster: draining all instances")
             self.targets = tuple(dict.fromkeys(Target(target.service) for target in self.targets))

@@ -11,7 +11,7 @@ from gossip.drain.hold_watch import RESTART_GRACE, WATCH_INTERVAL
 from gossip.drain.holds import Kind, Phase, holds_in, owner_event, with_holds
 from tests.unit.drain.virtual_host import WEB, hold
 
-pytestmark = [pytest.mark.trio, pytest.mark.usefixtures("autojump_clock")]
+pytestmark = pytest.mark.trio
 
 
 class TagsOnly:
@@ -32,7 +32,9 @@ class TagsOnly:
 
 
 @pytest.mark.parametrize(("phase", "remains"), [("draining", []), ("running", [Phase.FAILED])])
-async def test_a_hold_lasts_as_long_as_its_deploy_is_connected(nursery, tmp_path, phase, remains):
+async def test_a_hold_lasts_as_long_as_its_deploy_is_connected(
+    autojump_clock, nursery, tmp_path, phase, remains
+):
     agent = TagsOnly(nursery, tmp_path / "holds" / "holds.json")
     agent.keeper.subscriptions[owner_event("x:v2")] = 1
     agent.set_tags(with_holds(WEB, [hold(phase, "x:v2")]))
@@ -42,13 +44,13 @@ async def test_a_hold_lasts_as_long_as_its_deploy_is_connected(nursery, tmp_path
     assert restore_tags(tmp_path / "holds" / "holds.json", WEB) == agent.driver.node.tags
 
 
-async def test_after_a_restart_a_deploy_has_a_while_to_reconnect_and_a_drain_stays(nursery):
+async def test_after_a_restart_a_deploy_has_a_while_to_reconnect_and_a_drain_stays(autojump_clock, nursery):
     agent = TagsOnly(nursery, None, hold("running"), hold("running", "drain", kind=Kind.DRAIN, since=1))
     assert await agent.phases_after(RESTART_GRACE - 1) == [Phase.RUNNING, Phase.RUNNING]
     assert await agent.phases_after(2) == [Phase.FAILED, Phase.RUNNING]
 
 
-async def test_a_deploy_that_has_reconnected_gets_no_further_grace(nursery):
+async def test_a_deploy_that_has_reconnected_gets_no_further_grace(autojump_clock, nursery):
     agent = TagsOnly(nursery, None, hold("running"))
     agent.keeper.subscriptions[owner_event("other")] = 1
     assert await agent.phases_after(1) == [Phase.RUNNING]

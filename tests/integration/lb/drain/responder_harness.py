@@ -15,7 +15,10 @@ from tests.support.waiting import eventually_async
 
 RETRIES = ("retries 3", "option redispatch 1", "retry-on conn-failure empty-response")
 NO_RETRIES = dict.fromkeys(RETRIES, "retries 0")
-STICKY = {"if backend.sticky_cookie": "if true", "{{ backend.sticky_cookie }}": "SRV"}
+STICKY = {
+    "    balance {{ backend.balance }}\n": "    balance roundrobin\n    cookie SRV insert indirect nocache\n",
+    "}} check\n": "}} check cookie {{ server.name }}\n",
+}
 
 
 class Farm:
