@@ -189,7 +189,9 @@ class ReferenceSite:
             network = ip_interface(interface).network
             addresses.append(str(network[FLOATING_HOST]))
             values = values.replace(example, f"{addresses[-1]}/{network.prefixlen}")
-        type_on(balancers, install, append("/etc/keepalived/site.conf", values), start)
+        for host, peer in (balancers, balancers[::-1]):
+            own_values = values.replace("192.0.2.12", peer.address)
+            type_on([host], install, append("/etc/keepalived/site.conf", own_values), start)
         return addresses
 
     def serves_newest_certificate(self, balancer: Host) -> Callable[[], bool]:

@@ -79,7 +79,7 @@ def holder_of(address: str, balancers: list[Host]) -> Host:
         holders[:] = [host for host in balancers if f" {address}/" in host.sh("ip -brief address")]
         return len(holders) == 1
 
-    eventually(has_one_holder, what="one load balancer has the floating address")
+    eventually(has_one_holder, what=lambda: "\n".join(host.log("keepalived") for host in balancers))
     return holders[0]
 
 

@@ -34,9 +34,10 @@ def start_balancer(host, seed):
     return host.start_balancer(f"--retry-join {seed.address} --retry-interval 1s")
 
 
-def start_keepalived(host) -> None:
+def start_keepalived(host, peer) -> None:
     _, values, _ = blocks(TWO_BALANCERS, "Share a floating address")
-    (host.directory / "site.conf").write_text(values.replace("192.0.2.100", ADDRESS))
+    values = values.replace("192.0.2.100", ADDRESS).replace("192.0.2.12", peer.address)
+    (host.directory / "site.conf").write_text(values)
     shutil.copy(ROOT / "deploy/keepalived/keepalived.conf", host.directory)
     files = f"-f {host.directory}/keepalived.conf -p {host.directory}/k.pid -r {host.directory}/vrrp.pid"
     host.start("keepalived", f"keepalived --vrrp --dont-fork --log-console --no-syslog {files}")
@@ -57,9 +58,9 @@ def test_address_follows_the_load_balancer_that_can_serve(new_host) -> None:
     application = web.start("application", f"{sys.executable} -m http.server 8001")
     web.start("agent", f"gossip agent --node web-1 --bind {web.address} --service shop=8001")
     daemons = {host: start_balancer(host, web) for host in balancers}
-    for host in balancers:
+    for host, peer in (balancers, balancers[::-1]):
         eventually(lambda host=host: status(web, host.address) == "200", what=f"{host.name} serves")
-        start_keepalived(host)
+        start_keepalived(host, peer)
 
     def holders() -> list:
         return [host for host in balancers if has_address(host)]
