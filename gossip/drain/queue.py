@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from gossip.drain.balancers import Poll
 from gossip.drain.hold_query import MAX_KNOWN_FAILURES, Question, Verdict
 from gossip.drain.holds import Hold, Phase, holds_in
 from gossip.drain.host import PRESENT, ClusterView
@@ -88,7 +89,7 @@ class Queue:
         verdict, ahead = turn(Deploy("", hold), [Deploy("", each) for each in on_this_host], limit=1)
         if verdict is Turn.TAKEN:
             steps.say(f"waiting for deploy {ahead[0].hold.id} of {ahead[0].hold.services}", "this host")
-            await steps.ask_to_start(poll)  # only to learn of a cancellation
+            await self._wait_for_rejection(poll)
         if verdict is not Turn.FREE:
             return verdict, len(ahead)
         deadline = steps.host.now() + steps.options.drain_timeout
@@ -107,6 +108,12 @@ class Queue:
                 reason = f"the start of this deploy was not confirmed ({reasons(poll.pending)})"
                 raise RolloutError(Result.NOT_STARTED, reason)
 
+    async def _wait_for_rejection(self, poll: Poll) -> None:
+        """Give the load balancers time to cancel this deploy, which must wait on its own host anyway."""
+        deadline = self._steps.host.now() + ASK_INTERVAL
+        while poll.pending.keys() - poll.having(Verdict.QUEUED).keys() and self._steps.host.now() < deadline:
+            await self._steps.ask_to_start(poll)
+
     async def _wait_for_progress(self, before: ClusterView, count: int) -> None:
         """Wait until `count` deploys have ended or one has failed, but no longer than `ASK_INTERVAL`."""
         host, running = self._steps.host, {hold.id for hold in _holds(before) if hold.is_in_progress}
@@ -121,6 +128,8 @@ class Queue:
 
 def _replaces(other: Hold, own: Hold, since: int) -> bool:
     """Return whether `other`, a hold of the same host, replaces the deploy `own`, which began at `since`."""
+    if other.phase is Phase.CLAIMING:  # the load balancers may still reject it
+        return False
     is_later = other.is_in_progress and (other.since, other.id) > (since, own.id)
     return is_later and other.release not in ("", own.release) and all(map(other.includes, own.targets))
 

@@ -1,9 +1,9 @@
 """The hosts of a backend as deploys see them: their holds, their releases, and whether they serve. No I/O.
 
-A release has *taken out* a host if its deploy has failed there, or if the host runs that release and is DOWN
-or clearly fails requests. A release that has taken out ``max_unavailable`` hosts is *stopped*. This follows
-from the tags and from the load balancer's current state, so a restart forgets nothing, and the stop ends when
-the hosts are repaired or rolled back.
+A release has *taken out* a host if its deploy has failed there, or if the host runs that release and is DOWN,
+has no server left or clearly fails requests. A release that has taken out ``max_unavailable`` hosts is
+*stopped*. This follows from the tags and from the load balancer's current state, so a restart forgets
+nothing, and the stop ends when the hosts are repaired or rolled back.
 """
 
 from collections import defaultdict
@@ -13,10 +13,11 @@ from typing import NamedTuple
 
 from gossip.drain.hold_query import Counters
 from gossip.drain.holds import Hold, Phase, holds_in
+from gossip.drain.releases import releases_in
 from gossip.drain.soak import is_clearly_worse
 from gossip.drain.turns import Condition, deploy_limit
 from gossip.serf.members import MemberStatus, SerfMember
-from lb.policy.error_rate import ErrorRates, is_failing
+from lb.policy.error_rate import MIN_ERRORS, ErrorRates, is_failing
 from lb.policy.holds import covers, release_of
 from lb.policy.observations import fact_of
 from lb.policy.plan import PlanConfig, Server, as_if_undrained, read_registrations
@@ -38,6 +39,7 @@ class Host(NamedTuple):
     condition: Condition
     release: str
     responses: Responses  # the recent ones
+    has_servers: bool
 
     @property
     def failed_holds(self) -> list[Hold]:
@@ -64,6 +66,10 @@ class Backend(NamedTuple):
     name: str
     hosts: Mapping[str, Host]
     limit: int
+
+    def has_release(self, release: str) -> bool:
+        """Return whether any host runs `release`."""
+        return any(host.release == release for host in self.hosts.values())
 
     def taken_out_by(self, release: str) -> list[Host]:
         """Return the hosts that `release` has taken out. A release without a name takes out none."""
@@ -118,9 +124,12 @@ class Snapshot:
 
     @cached_property
     def _holds(self) -> Mapping[str, Mapping[str, list[Hold]]]:
-        """The holds by backend and member."""
+        """The holds by backend and member. A member that names a release has an entry even without holds."""
         found: dict[str, dict[str, list[Hold]]] = defaultdict(lambda: defaultdict(list))
         for member in self.decisions.members():
+            if is_present(member):  # its agent withdraws a container that has died
+                for service in releases_in(member.tags):
+                    found[service][member.name] = []
             for hold in current_holds(member, self.now):
                 for backend in backends_of(hold, member, self.decisions.config):
                     found[backend][member.name].append(hold)
@@ -142,10 +151,15 @@ class Snapshot:
                 conditions.append(self._condition_of(server, recent[server]))
             else:
                 conditions.append(Condition.HEALTHY)
-        condition = _combined(conditions or [Condition.OUT if failed else Condition.HEALTHY])
         release = release_of(backend, member.tags, config)
+        if not servers:
+            has_lost_servers = bool(failed) or (is_judged and bool(release))
+            conditions.append(Condition.OUT if has_lost_servers else Condition.HEALTHY)
+        condition = _combined(conditions)
         responses = sum(recent.values(), Responses())
-        return Host(member.name, is_present(member), tuple(holds), condition, release, responses)
+        return Host(
+            member.name, is_present(member), tuple(holds), condition, release, responses, bool(servers)
+        )
 
     def _condition_of(self, server: Server, recent: Responses) -> Condition:
         view = (self.servers or {}).get(server.full_name)
@@ -192,7 +206,7 @@ def _is_taken_out(host: Host, release: str, others: Responses) -> bool:
         return True
     if host.release != release or not host.is_present or not host.condition.is_unhealthy:
         return False
-    if host.condition is Condition.FAILING and is_failing(host.responses) and is_failing(others):
+    if host.condition is Condition.FAILING and is_failing(host.responses) and others.errors >= MIN_ERRORS:
         # A fault that all releases have, such as a failed database, is no evidence against this release.
         own = host.responses
         return is_clearly_worse(Counters(own.total, own.errors, others.total, others.errors))

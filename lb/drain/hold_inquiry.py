@@ -170,7 +170,9 @@ class HoldInquiry:
     def _rejection(self, request: HoldRequest, snapshot: Snapshot) -> Report | None:
         """Return the report for a deploy that has its turn, but must not start its command after all."""
         deploy = self._seen.find(self.member, request.id)
-        return rejection(deploy, request, snapshot) if deploy and request.is_cancellable else None
+        if deploy is None or not request.is_cancellable:
+            return None
+        return rejection(deploy, request, self._seen, snapshot)
 
     def _cancel_report(self, request: HoldRequest, decisions: Reconciler) -> Report:
         backends = decisions.config.backends

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from gossip.drain.holds import Hold, Kind, Phase, holds_in
 from gossip.serf.members import SerfMember
-from lb.drain.backend_hosts import backends_of, current_holds
+from lb.drain.backend_hosts import ABSENT_TIME, backends_of, current_holds, is_present
 from lb.policy.plan import PlanConfig
 
 
@@ -19,6 +19,7 @@ class SeenDeploy:
     def __init__(self, member: str, hold: Hold, now: float) -> None:
         self.member = member
         self.hold = hold
+        self.is_present = True  # whether its agent is running
         self.backends: Collection[str] = ()
         self.seen_at = now
         self.last_arrival = now  # when the latest deploy of its backends appeared
@@ -27,9 +28,7 @@ class SeenDeploy:
         self.is_cancellable = False  # its host accepts a cancellation during the drain, too
         self.progress_at = now  # when another deploy of its backends was last seen with a turn
         self.stopped_since: float | None = None  # since when its release has seemed to be stopped
-        self.unhealthy_in: Collection[
-            str
-        ] = ()  # the backends in which its host was unhealthy before its turn
+        self.exempt_in: Collection[str] = ()  # backends in which a stop of its release does not apply
 
     @property
     def can_be_cancelled(self) -> bool:
@@ -41,6 +40,7 @@ class SeenDeploys:
     """All deploys in the cluster. Pass in each member as soon as its tags have changed."""
 
     def __init__(self) -> None:
+        self.newest: dict[str, str] = {}  # by backend: the last release that got a turn while no host ran it
         self._by_member: dict[str, dict[str, SeenDeploy]] = {}
 
     def __iter__(self) -> Iterator[SeenDeploy]:
@@ -69,13 +69,15 @@ class SeenDeploys:
         deploys = self._by_member[member.name] = {}
         for hold in holds.values():
             deploy = deploys[hold.id] = known.get(hold.id) or SeenDeploy(member.name, hold, now)
+            deploy.is_present = is_present(member)
             has_just_failed = deploy.hold.is_in_progress and hold.phase is Phase.FAILED
             if deploy.hold != hold or not deploy.backends:
                 deploy.hold, deploy.backends = hold, backends_of(hold, member, config)
             if not hold.is_waiting and not deploy.is_cancellable:
                 deploy.cancellation = ""  # it came too late for a host of an earlier version
             if has_just_failed:
-                self._cancel_after(deploy)
+                # Nothing reports the moment at which the deploy of an absent agent fails.
+                self._cancel_after(deploy, now if deploy.is_present else member.changed_at + ABSENT_TIME)
 
     def cancel(self, backend: str, reason: str) -> list[SeenDeploy]:
         """Cancel the deploys in `backend` that have not reached their commands, and return them."""
@@ -94,9 +96,10 @@ class SeenDeploys:
         follows_another = any(not each.hold.is_waiting for each in self._by_member[deploy.member].values())
         return bool(deploy.hold.release) or not follows_another
 
-    def _cancel_after(self, failed: SeenDeploy) -> None:
+    def _cancel_after(self, failed: SeenDeploy, failed_at: float) -> None:
         for deploy in self:
-            if deploy.hold.is_waiting and self.is_cancelled_by(deploy, failed):
+            was_waiting = deploy.hold.is_waiting and deploy.seen_at <= failed_at
+            if was_waiting and self.is_cancelled_by(deploy, failed):
                 deploy.cancellation = deploy.cancellation or failure_text(failed)
 
 

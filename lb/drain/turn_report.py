@@ -3,7 +3,8 @@
 The first of these rules that applies decides:
 
 1. A deploy that is cancelled must end (`lb.drain.seen_deploys`).
-2. A stopped release is rejected, unless the host is unhealthy already (`lb.drain.backend_hosts`).
+2. A stopped release is rejected (`lb.drain.backend_hosts`), unless the host is out or already runs it. Only
+   failed deploys stop a rollback, because a host with the older release may be down for any reason.
 3. A host that is out of rotation needs no turn.
 4. Any other host waits until fewer deploys are ahead than the limit allows. The deploys of unhealthy hosts go
    first, and an unhealthy host without a deploy lowers the limit by one.
@@ -43,24 +44,35 @@ def turn_report(
     deploy.is_cancellable = request.is_cancellable
     arrivals = [other.seen_at for other in seen if not own.keys().isdisjoint(other.backends)]
     deploy.last_arrival = max(deploy.last_arrival, *arrivals)
-    deploy.unhealthy_in = {name for name, host in own.items() if host.condition.is_unhealthy}
+    release = deploy.hold.release
+    deploy.exempt_in = {
+        name for name, h in own.items() if h.condition is Condition.OUT or h.release == release
+    }
     if failed := _failure_since_start(deploy, request, seen, snapshot):
         deploy.cancellation = deploy.cancellation or failure_text(failed)
-    if (report := rejection(deploy, request, snapshot)) is not None:
+    if (report := rejection(deploy, request, seen, snapshot)) is not None:
         return report
     reports = [_report_in(snapshot.backend(name), host, deploy, snapshot.now) for name, host in own.items()]
-    return max(reports, key=_urgency)
+    report = max(reports, key=_urgency)
+    if release and report.verdict is Verdict.YES:
+        seen.newest |= {name: release for name in own if not snapshot.backend(name).has_release(release)}
+    return report
 
 
-def rejection(deploy: SeenDeploy, request: HoldRequest, snapshot: Snapshot) -> Report | None:
+def rejection(
+    deploy: SeenDeploy, request: HoldRequest, seen: SeenDeploys, snapshot: Snapshot
+) -> Report | None:
     """Return the report for a deploy that must not start its command, or None if nothing forbids that."""
     if deploy.cancellation:
         return Report(Verdict.CANCELLED, deploy.cancellation)
     release = deploy.hold.release
     if request.force or not release:
         return None
-    for backend in map(snapshot.backend, sorted(set(deploy.backends) - set(deploy.unhealthy_in))):
+    for backend in map(snapshot.backend, sorted(set(deploy.backends) - set(deploy.exempt_in))):
         hosts = [host for host in backend.taken_out_by(release) if host.name != deploy.member]
+        newest = seen.newest.get(backend.name, release)
+        if newest != release and backend.has_release(newest):  # a rollback
+            hosts = [host for host in hosts if host.failed_holds]
         if len(hosts) < backend.limit:
             continue
         if deploy.stopped_since is None:
@@ -126,12 +138,10 @@ def _unavailable(backend: Backend, own: Host, deploy: SeenDeploy) -> list[Host]:
     """Return the hosts that use up the limit without having a deploy in progress."""
     taken_out = {host.name for host in backend.taken_out_by(deploy.hold.release)}
     # If `own` fails requests too, the fault may be everywhere, and the repair should not be slowed down.
-    return [
-        host
-        for host in backend.hosts.values()
-        if not host.is_deploying
-        if host.name in taken_out or (host.is_present and host.condition < own.condition)
-    ]
+    worse = (host for host in backend.hosts.values() if host.is_present and host.condition < own.condition)
+    # A host without servers and without a failed deploy may no longer be meant to run the service.
+    names = taken_out | {host.name for host in worse if host.has_servers or host.failed_holds}
+    return [host for host in backend.hosts.values() if host.name in names and not host.is_deploying]
 
 
 def _urgency(report: Report) -> tuple[bool, int, bool, bool]:
@@ -141,13 +151,13 @@ def _urgency(report: Report) -> tuple[bool, int, bool, bool]:
 
 def cancel_report(cancelled: Sequence[SeenDeploy], backend: str, seen: SeenDeploys) -> Report:
     """Return whether the deploys that ``gossip cancel`` has cancelled in `backend` have ended."""
-    cancelled = [deploy for deploy in cancelled if deploy.cancellation]
+    cancelled = [deploy for deploy in cancelled if deploy.cancellation and deploy.is_present]
     if remaining := [each.member for each in cancelled if seen.find(each.member, each.hold.id) is each]:
         return Report(Verdict.PENDING, f"the deploys on {_listed(remaining)} have not ended yet")
     members = [deploy.member for deploy in cancelled]
     text = f"cancelled the deploys on {_listed(members)}" if members else "no deploy was waiting"
     in_progress = (each for each in seen if backend in each.backends and each.hold.is_in_progress)
-    if started := [each.member for each in in_progress if not each.hold.is_waiting]:
+    if started := [each.member for each in in_progress if each.is_present and not each.hold.is_waiting]:
         text += f"; the deploys on {_listed(started)} have started, and will finish"
     return Report(Verdict.YES, text)
 

@@ -238,6 +238,17 @@ def test_a_later_deploy_of_another_release_replaces_a_waiting_deploy(own, later,
     assert host.run(hold_id=own).result is (Result.CANCELLED if is_replaced else Result.OK)
 
 
+def test_a_later_deploy_replaces_nothing_while_it_may_still_be_rejected(host):
+    host.reports[TURN] = lambda _: QUEUED if host.time < 5 else YES
+    host.at(1, lambda: host.set_hold(hold("claiming", V2, since=int(EPOCH + 1) * 1000)))
+    host.at(3, lambda: host.end_hold(V2))
+    assert host.run(hold_id="y:v1").result is Result.OK
+    host.set_hold(hold("waiting", "y:v1"))
+    host.events, ends = [], host.time + 2.5
+    host.reports[TURN] = lambda _: Report(Verdict.PENDING if host.time < ends else Verdict.CANCELLED)
+    assert (host.run(hold_id=V2).result, host.events) == (Result.CANCELLED, ["claiming"])
+
+
 def test_a_host_that_cannot_be_spared_lets_waiting_hosts_go_first(host):
     host.reports[DRAIN] = lambda _: Report(Verdict.NEEDED, waiting=1) if host.time < 5 else YES
     during = []

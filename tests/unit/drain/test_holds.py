@@ -63,7 +63,7 @@ def test_an_invalid_name_is_rejected_and_is_not_read_from_a_tag(name):
 
 
 def test_a_hold_of_an_unknown_kind_is_left_alone():
-    assert holds_in({"hold.x": "upgrade running 1 1 web"}) == []
+    assert holds_in({"hold.x": "upgrade running 1 1 web", "hold.y": "deploy running"}) == []
 
 
 @given(holds)

@@ -314,6 +314,47 @@ def test_a_release_that_is_stopped_during_a_drain_does_not_start_unless_that_hos
     assert balancer.drain("c", V2, is_cancellable=True).verdict is YES
 
 
+def test_a_release_whose_container_was_withdrawn_is_stopped_and_delays_no_other_release():
+    balancer = Balancer(3, {"a": {"rel.web": "v2"}})
+    assert balancer.turn("c", V1).verdict is YES
+    balancer.hold("c", None, V1)
+    assert lasting_turn(balancer, "b", V2).verdict is CANCELLED
+
+
+def test_a_host_that_fails_some_requests_does_not_get_a_stopped_release():
+    balancer = Balancer()
+    fail_deploy(balancer, "a", "f:v2")
+    balancer.serve("b", 100, errors=6)
+    assert balancer.turn("b", V2).verdict is CANCELLED
+
+
+def test_a_host_that_is_down_with_the_older_release_does_not_stop_the_rollback():
+    balancer = Balancer(0, dict.fromkeys("abcd", WEB | {"rel.web": "v1"}))
+    balancer.show("d", DOWN)
+    assert lasting_turn(balancer, "a", V2).verdict is YES
+    balancer.retag("a", WEB | {"rel.web": "v2"})
+    for name in "ab":
+        assert lasting_turn(balancer, name, V1).verdict is YES
+        balancer.hold(name, None, V1)
+    balancer.show("a", DOWN)
+    assert lasting_turn(balancer, "c", V2).verdict is CANCELLED, "the rollback does not end the stop"
+
+
+def test_an_error_rate_that_differs_only_by_chance_stops_nothing():
+    balancer = Balancer(2, {"a": WEB | {"rel.web": "v2"}})
+    balancer.serve("a", 150, errors=8)
+    balancer.serve("b", 1200, errors=54)
+    assert balancer.stopped_releases() == []
+
+
+def test_a_host_that_died_during_its_command_cancels_no_deploy_that_starts_much_later():
+    balancer = Balancer()
+    balancer.hold("a", Phase.RUNNING)
+    balancer.fail("a")
+    balancer.wait(ABSENT_TIME + 1)
+    assert balancer.turn("b").verdict is YES
+
+
 # --- gossip cancel
 
 
@@ -345,6 +386,14 @@ def test_cancel_does_not_claim_a_deploy_of_an_earlier_version_that_has_got_its_t
     assert cancel(balancer).verdict is PENDING
     balancer.hold("b", Phase.DRAINING)
     assert cancel(balancer).reason == "no deploy was waiting; the deploys on b have started, and will finish"
+
+
+def test_cancel_does_not_wait_for_the_deploys_of_dead_members():
+    balancer = Balancer()
+    for name, phase in (("b", Phase.WAITING), ("c", Phase.RUNNING)):
+        balancer.hold(name, phase)
+        balancer.fail(name)
+    assert cancel(balancer).reason == "no deploy was waiting"
 
 
 def test_cancel_names_the_backends_if_it_has_no_such_service():
