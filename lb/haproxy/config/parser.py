@@ -35,6 +35,8 @@ NOT_UTF_8 = "\ufffd"
 """The character that replaces bytes that are not valid UTF-8."""
 DEFAULT_WEIGHT = 100
 """The weight of a generated ``server`` line that has no ``weight`` option."""
+COOKIE_KEY = "gossip-lb"
+"""HAProxy hashes this key with a server's address. All load balancers must compute the same cookie values."""
 SECTIONS = frozenset(
     (
         *("global", "defaults", "frontend", "backend", "listen", "peers", "resolvers", "userlist", "mailers"),

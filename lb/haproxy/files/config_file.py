@@ -24,6 +24,7 @@ from time import gmtime, strftime
 
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
+from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.files.permissions import copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
@@ -39,7 +40,8 @@ MAX_COPIES = 100
 
 A file that needs a backup is then no longer overwritten.
 """
-_SECRET = re.compile(rb"(password|stats\s+auth|dynamic-cookie-key)[ \t]")
+_SECRET = re.compile(rb"(password|stats\s+auth|dynamic-cookie-key(?! %s\n))[ \t]" % COOKIE_KEY.encode())
+"""Matches a line with a secret. The built-in template's cookie key is public."""
 _BACKUP_SUFFIX = r"\.[a-z]+-\d{8}T\d{6}Z(-\d+)?"
 
 

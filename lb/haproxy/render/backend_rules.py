@@ -3,12 +3,11 @@
 from collections.abc import Iterator
 
 from lb.haproxy.config.pages import page_arguments
+from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.render.backend_settings import BackendSettings
 
 HTTPS_HEADER = ("X-Forwarded-Proto", "https")
-COOKIE_KEY = "gossip-lb"
-"""HAProxy hashes this key with a server's address. All load balancers must compute the same cookie values."""
 DEFAULT_MAINTENANCE_PAGE = page_arguments(
     "<!DOCTYPE html>\n<title>Down for maintenance</title>\n<h1>Down for maintenance</h1>\n"
     "<p>Please try again later.</p>\n",

@@ -186,3 +186,12 @@ def test_haproxy_that_runs_as_another_user_still_reads_a_file_with_a_password(pu
         file.swap(content)
         assert can(target.read_bytes, user=TOOL)
         assert not can(target.read_bytes, user=TOOL + 1)
+
+
+@pytest.mark.parametrize(("key", "mode"), [(b"gossip-lb", 0o644), (b"gossip-lb2", 0o640)])
+def test_only_the_operators_own_cookie_key_is_a_secret(target: Path, key: bytes, mode: int) -> None:
+    target.chmod(0o644)
+    file = ConfigFile(target, Validator(("true", "{file}")))
+    file.haproxy_user = os.geteuid
+    file.swap(b"backend web\n    dynamic-cookie-key %s\n" % key)
+    assert target.stat().st_mode & 0o777 == mode
