@@ -93,20 +93,23 @@ def prepare(config: LbConfig) -> None:
                 f"{config.target} is gone: restore it (haproxy ran {file.good_path}), or remove both"
             )
         if not shares_file(config, found):
-            _check_lost_frontends(config, found)
+            _check_user_lines_are_kept(config, found)
             take_over(
                 file,
                 str(config.sockets.admin),
                 allowed=config.take_over,
                 refuse=carried_lines_validator(file, config),
             )
-        _log_warnings(find_base_config(config, found).warnings)
+        source = find_base_config(config, found)
+        if not source.is_shared:
+            _log_lost_frontends(config, lost_frontends(config, found, source.renderer))
+        _log_warnings(source.warnings)
     finally:
         file.close()
 
 
-def _check_lost_frontends(config: LbConfig, found: FileOnDisk) -> None:
-    """Warn about frontend lines that will be removed because the template or the settings have changed.
+def _check_user_lines_are_kept(config: LbConfig, found: FileOnDisk) -> None:
+    """Check that a generated file would not replace the operator's own lines.
 
     Raises:
         ConfigError: the file came from a user-managed haproxy.cfg, whose lines would all be lost.
@@ -116,7 +119,11 @@ def _check_lost_frontends(config: LbConfig, found: FileOnDisk) -> None:
             f"{config.target} was generated from your own haproxy.cfg: start with that --template again, "
             "with --backend NAME to keep the file's current lines, or with --take-over to replace them"
         )
-    if lost := lost_frontends(config, found):
+
+
+def _log_lost_frontends(config: LbConfig, lost: tuple[str, ...]) -> None:
+    """Warn about frontend lines that will be removed because the template or the settings have changed."""
+    if lost:
         do = "to keep the lines, start with the previous --template; 'gossip-lb history' has the old file"
         extra = {"file": config.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
         log.warning("clients lose what another template, or other settings, gave them", extra=extra)

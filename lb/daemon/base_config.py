@@ -126,15 +126,14 @@ def shares_file(config: LbConfig, found: FileOnDisk) -> bool:
     return has_user_lines and config.names_backend and not config.take_over and not config.template
 
 
-def lost_frontends(config: LbConfig, found: FileOnDisk) -> tuple[str, ...]:
-    """Return the frontend lines that the next update will remove, because they came from another template.
+def lost_frontends(config: LbConfig, found: FileOnDisk, renderer: ConfigRenderer) -> tuple[str, ...]:
+    """Return the frontend lines that `renderer` will remove, because they came from another template.
 
     Raises:
         ConfigError: the new file cannot be rendered.
     """
     if found.content is None or found.is_user_managed or config.template:
         return ()
-    renderer = find_base_config(config, found).renderer
     kept = {key for key, _ in _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)}
     # Earlier versions and custom templates write each route as a rule of its own.
     kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}

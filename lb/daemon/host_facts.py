@@ -5,9 +5,9 @@ the servers accept in a health check. None of them may stop a site that works. W
 applied as written, the site keeps what it has, and the operator gets a warning.
 """
 
-import os
 import re
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 
 import msgspec
@@ -23,7 +23,7 @@ from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.files.origin import FileOnDisk
-from lb.haproxy.render.backend_rules import check_request
+from lb.haproxy.render.backend_rules import HTTPS_HEADER, check_request
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
 from lb.haproxy.render.check_headers import keep_working_headers
@@ -31,6 +31,8 @@ from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer
 from lb.haproxy.render.routes import routed_hosts
 from lb.haproxy.takeover.import_settings import Carried
 
+MAX_CONCURRENT_TRIALS = 16
+"""Backends whose health checks are tried at the same time. A dead host delays a trial by seconds."""
 _UNQUOTED_BIND = re.compile(r"\{\{\s*bind\s*\}\}")
 """Matches how the first release's template printed an address, which allowed no options."""
 
@@ -48,8 +50,17 @@ def make_renderer(
     render, template = config.render_for_host(carried), config.read_template()
     previous = parse_config(found.content or b"")
     warnings: list[str] = []
-    if not found.is_user_managed:
-        render = _keep_working_checks(config, render, previous, warnings)
+    prints_https = template is None or "check_rules" in template
+    prints_host = prints_https or "health_check_host" in (template or "")
+    if prints_host and not found.is_user_managed:
+        render = _keep_working_checks(config, render, previous, warnings, prints_https=prints_https)
+    if not prints_https:
+        warnings += (
+            f"health_check_https in [lb.backend.{name}] has no effect: {config.template} does not print "
+            "backend.check_rules"
+            for name, table in config.backend.items()
+            if table.health_check_https
+        )
     host = HostFacts(
         _find_ipv6_ports(config, template, previous, files, warnings),
         _read_pages(render, previous, warnings),
@@ -62,36 +73,40 @@ def make_renderer(
 
 
 def _keep_working_checks(
-    config: LbConfig, render: RenderConfig, previous: ParsedConfig, warnings: list[str]
+    config: LbConfig, render: RenderConfig, previous: ParsedConfig, warnings: list[str], *, prints_https: bool
 ) -> RenderConfig:
-    """Return `render` with those headers of the `previous` health checks that the servers still need."""
+    """Return `render` with those headers of the `previous` health checks that the servers may still need."""
     addresses: dict[str, list[str]] = {}
     for name, server in previous.addresses.items():
         if server.host is not None:
             addresses.setdefault(name.backend, []).append(host_port(server.host, server.port))
+    trials = []
+    with ThreadPoolExecutor(MAX_CONCURRENT_TRIALS) as pool:
+        for backend in config.backends:
+            wanted = render.settings_of(backend)
+            proxy = previous.proxies[backend] if backend in addresses else None
+            request = None if proxy is None else proxy.check_request
+            if proxy is None or request is None or not wanted.health_check or wanted.has_own_check_request:
+                continue
+            if not prints_https:  # the template decides about that header
+                wanted = msgspec.structs.replace(wanted, health_check_https=HTTPS_HEADER in request.headers)
+            count = cache(partial(_count_passing, addresses[backend] if has_plain_check(proxy) else []))
+            written = config.backend.get(backend, BackendSettings())
+            hosts = routed_hosts(config.routes, backend)
+            trial = pool.submit(keep_working_headers, written, wanted, request, hosts, count)
+            trials.append((backend, wanted, trial))
     tables = dict(render.backend)
-    for backend in config.backends:
-        wanted = render.settings_of(backend)
-        proxy = previous.proxies[backend] if backend in addresses else None
-        request = None if proxy is None else proxy.check_request
-        if proxy is None or request is None or not wanted.health_check or wanted.has_own_check_request:
-            continue
-        reachable = addresses[backend] if has_plain_check(proxy) else []
-        written = config.backend.get(backend, BackendSettings())
-        hosts = routed_hosts(config.routes, backend)
-        kept = keep_working_headers(
-            written, wanted, request, hosts, cache(partial(_count_passing, reachable))
-        )
-        if kept != wanted:
+    for backend, wanted, trial in trials:
+        if (kept := trial.result()) != wanted:
             tables[backend] = msgspec.structs.replace(
-                tables.get(backend, written),
+                tables.get(backend, BackendSettings()),
                 health_check_host=kept.health_check_host or "",
                 health_check_https=kept.health_check_https,
             )
             warnings.append(
-                f"backend {backend}: the health check keeps {_headers(kept)}, because its servers do not "
-                f"pass it with {_headers(wanted)}: to choose, set health_check_host and health_check_https "
-                f"in [lb.backend.{backend}]"
+                f"backend {backend}: the health check keeps {_headers(kept)}, because its servers are not "
+                f"known to pass it with {_headers(wanted)}: to choose, set health_check_host and "
+                f"health_check_https in [lb.backend.{backend}]"
             )
     return msgspec.structs.replace(render, backend=tables)
 
@@ -126,10 +141,10 @@ def _find_ipv6_ports(
 
 
 def _read_pages(render: RenderConfig, previous: ParsedConfig, warnings: list[str]) -> dict[str, str]:
-    """Return the pages by path. A page whose file has been deleted is kept as haproxy.cfg has it.
+    """Return the pages by path. A page whose file has become unusable is kept as haproxy.cfg has it.
 
     Raises:
-        ConfigError: a page cannot be used.
+        ConfigError: a page cannot be used, and haproxy.cfg has no copy of it.
     """
     wanted = [("error_page_503", render.error_page_503, True)]
     wanted += [("maintenance_page", t.maintenance_page or "", t.maintenance) for t in render.backend.values()]
@@ -140,7 +155,7 @@ def _read_pages(render: RenderConfig, previous: ParsedConfig, warnings: list[str
         try:
             pages[path] = read_page(path, setting)
         except ConfigError as error:
-            kept = None if os.access(path, os.R_OK) else find_page(previous.sections, path)
+            kept = find_page(previous.sections, path)
             if kept is not None:
                 pages[path] = kept
                 warnings.append(f"{error}; the previous page is still served")

@@ -27,9 +27,10 @@ def why_no_ipv6(ports: Iterable[int], configured: Collection[Listener]) -> dict[
     except OSError as error:
         return dict.fromkeys(ports, f"this host has no IPv6 ({os_reason(error)})")
     taken = _listening_ports("tcp6")
-    # HAProxy runs only if it has bound all its addresses. If the IPv4 port is in use, the IPv6 port of the
-    # same configuration is therefore HAProxy's own.
-    own = ipv6_ports(configured) & _listening_ports("tcp")
+    # HAProxy runs only if it has bound all its addresses. So a configured IPv6 port counts as HAProxy's own,
+    # unless the configuration also has that port for IPv4, and nothing listens there.
+    unbound = {each.port for each in configured if ":" not in each.host} - _listening_ports("tcp")
+    own = ipv6_ports(configured) - unbound
     return {port: "another program listens there" for port in ports if port in taken - own}
 
 

@@ -35,13 +35,10 @@ def keep_working_headers(
         kept = replace(wanted, health_check_host=previous.host)
         if _needs_previous_host(kept, wanted, routed_hosts, count_passing):
             chosen = kept
-    if written.health_check_https is None and bool(wanted.health_check_https) != (
-        HTTPS_HEADER in previous.headers
-    ):
-        kept = replace(chosen, health_check_https=not wanted.health_check_https)
-        # A redirect passes even on a broken server. Fewer passing servers are therefore no reason to keep it.
-        if not count_passing(check_request(chosen)) and count_passing(check_request(kept)):
-            chosen = kept
+    is_changed = bool(wanted.health_check_https) != (HTTPS_HEADER in previous.headers)
+    # A redirect passes even on a broken server, so one server that passes the new check is enough.
+    if written.health_check_https is None and is_changed and not count_passing(check_request(chosen)):
+        return replace(chosen, health_check_https=not wanted.health_check_https)
     return chosen
 
 
@@ -55,5 +52,7 @@ def _needs_previous_host(
     if passing_before or passing_now:
         return passing_before > passing_now
     # The servers cannot be asked, or are all down. Keep the host for as long as clients can use it.
-    host = kept.health_check_host or ""
+    host = kept.health_check_host
+    if not host:
+        return True
     return any(route == host or (route[0] == "*" and host.endswith(route[1:])) for route in routed_hosts)

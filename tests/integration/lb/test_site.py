@@ -312,8 +312,8 @@ async def test_pages_are_served_as_written_and_outlive_their_files(
         assert (await get(site.port, SHOP)).body == content
 
         page.write_bytes(content + b"!")
-        with pytest.raises(ConfigError, match=f"can serve at most {MAX_PAGE_BYTES}"):
-            await reload(scene, in_maintenance)
+        (warning,) = await reload(scene, in_maintenance)
+        assert f"can serve at most {MAX_PAGE_BYTES}" in warning
         page.unlink()
         (warning,) = await reload(
             scene, f'{in_maintenance}backend.web.lines = ["http-request return status 204"]'

@@ -32,10 +32,8 @@ def test_the_host_changes_only_if_no_server_is_lost(passing: dict, routes: tuple
     assert kept.health_check_host == host
 
 
-@pytest.mark.parametrize(("with_https", "without", "is_sent"), [(0, 2, False), (1, 2, True), (0, 0, True)])
-def test_https_is_announced_unless_every_server_would_fail(
-    with_https: int, without: int, is_sent: bool
-) -> None:
+@pytest.mark.parametrize(("with_https", "without", "is_sent"), [(0, 2, False), (1, 2, True), (0, 0, False)])
+def test_https_is_announced_once_a_server_accepts_it(with_https: int, without: int, is_sent: bool) -> None:
     def count(request: CheckRequest) -> int:
         return with_https if HTTPS_HEADER in request.headers else without
 
@@ -48,3 +46,8 @@ def test_https_is_announced_unless_every_server_would_fail(
 def test_headers_that_the_operator_set_are_used_as_written() -> None:
     previous = CheckRequest("GET", "/up")
     assert keep_working_headers(WANTED, WANTED, previous, {"*"}, lambda r: int(r == previous)) == WANTED
+
+
+def test_a_check_without_a_host_gets_none_while_no_server_can_be_asked() -> None:
+    kept = keep_working_headers(BackendSettings(), WANTED, CheckRequest("GET", "/up"), {NEW}, lambda _: 0)
+    assert (kept.health_check_host, kept.health_check_https) == (None, False)

@@ -1,5 +1,6 @@
 """The tables [lb.backend.NAME] and [lb.https]: what they render, and that their values stay text."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,9 @@ from gossip.errors import ConfigError
 from lb.config import LbConfig
 from lb.config_loader import conflict_warnings, load_lb_config
 from lb.daemon.base_config import find_base_config
-from lb.haproxy.config.pages import page_arguments
+from lb.haproxy.config.bind import Listener
+from lb.haproxy.config.ipv6 import why_no_ipv6
+from lb.haproxy.config.pages import MAX_PAGE_BYTES, page_arguments
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.origin import FileOnDisk
@@ -26,6 +29,7 @@ from lb.haproxy.render.https import (
 from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer, default_template
 from lb.haproxy.render.template_check import sample
 from lb.haproxy.takeover.import_settings import import_settings
+from lb.policy.plan import Registration, make_plan
 
 USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"
 VALID = {
@@ -367,3 +371,52 @@ def test_a_value_that_the_file_does_not_use_is_named(tmp_path: Path, template: s
     )
     warnings = find_base_config(load(tmp_path, text), FileOnDisk(None, None)).warnings
     assert [each.split()[0] for each in warnings if "has no effect" in each] == ["timeout_client"]
+
+
+def start(config: LbConfig, previous: bytes | None, *backends: str) -> tuple[bytes, tuple[str, ...]]:
+    """Return the file and the warnings of a start. Each of `backends` has a server."""
+    source = find_base_config(config, FileOnDisk(previous, None))
+    plan = make_plan([Registration(each, "a", "127.0.0.1", 1, 100) for each in backends], config.plan()).plan
+    return source.renderer.render(plan).content, source.warnings
+
+
+@pytest.mark.parametrize("spoiled", ["", "x" * (MAX_PAGE_BYTES + 1)], ids=["empty", "large"])
+def test_a_spoiled_page_does_not_prevent_a_start(tmp_path: Path, spoiled: str) -> None:
+    page = tmp_path / "503.html"
+    page.write_text("sorry")
+    config = load(tmp_path, f'[lb]\nmaster_socket = "{tmp_path}/m"\nerror_page_503 = "{page}"')
+    before, _ = start(config, None)
+    page.write_text(spoiled)
+    after, warnings = start(config, before)
+    assert after == before
+    assert "the previous page is still served" in warnings[-1]
+    with pytest.raises(ConfigError, match="error_page_503"):
+        start(config, None)
+
+
+def test_a_check_that_cannot_be_tried_gets_new_headers_only_without_servers(tmp_path: Path) -> None:
+    text = f'[lb]\nmaster_socket = "{tmp_path}/m"\nhealth_check = "/up"\n'
+    text += 'backend.web.lines = ["http-check expect status 200"]\n'
+    old = load(tmp_path, text)
+    new = load(tmp_path, text + 'routes."a.example" = "web"\nlisten = [":443 ssl crt /c"]')
+    for backends, headers in ((["web"], 0), ([], 2)):
+        content, warnings = start(new, start(old, None, *backends)[0])
+        assert len(parse_config(content).proxies["web"].check_request.headers) == headers
+        assert any("are not known to pass it" in each for each in warnings) == bool(backends)
+
+
+def test_a_template_that_ignores_the_https_header_is_named(tmp_path: Path) -> None:
+    (tmp_path / "own").write_text(default_template().replace("check_rules", "lines"))
+    text = f'[lb]\ntemplate = "{tmp_path}/own"\nmaster_socket = "{tmp_path}/m"\nhealth_check = "/up"\n'
+    config = load(tmp_path, text + 'listen = ["127.0.0.1:80"]\nbackend.web.health_check_https = true')
+    _, (warning,) = start(config, start(config, None, "web")[0])
+    assert warning.startswith("health_check_https in [lb.backend.web] has no effect")
+
+
+@pytest.mark.needs("ipv6")
+def test_a_configured_ipv6_port_is_haproxys_own_unless_haproxy_is_not_running() -> None:
+    with socket.create_server(("::1", 0), family=socket.AF_INET6) as server:
+        port = server.getsockname()[1]
+        assert not why_no_ipv6([port], [Listener("::", port)])
+        assert why_no_ipv6([port], [Listener("::", port), Listener("0.0.0.0", port)])
+        assert why_no_ipv6([port], [])
