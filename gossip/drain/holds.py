@@ -261,12 +261,12 @@ def _parse(hold_id: str, value: str) -> Hold | None:
     match value.split(" "):
         case [kind, marked_phase, since, claim, *words] if words and _is_number(since) and _is_number(claim):
             phase = marked_phase.removesuffix(SERVING_MARK)
-            if kind in tuple(Kind) and phase in tuple(Phase):
-                targets = tuple(Target(*word.split("=", 1)) for word in words)
-                return Hold(
-                    hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase
-                )
-    return None
+        case _:
+            return None
+    if kind not in tuple(Kind) or phase not in tuple(Phase):
+        return None
+    targets = tuple(Target(*word.split("=", 1)) for word in words)
+    return Hold(hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase)
 
 
 def _is_number(text: str) -> bool:
