@@ -17,7 +17,7 @@ from random import SystemRandom
 
 from tests.e2e.containers.engine import PROJECT_LABEL, docker
 from tests.e2e.containers.hosts import Host, Hosts
-from tests.e2e.containers.package_harness import FOLDER, run_readme_commands
+from tests.e2e.containers.package_harness import FOLDER, run_commands
 from tests.e2e.containers.reference_clients import Browser
 from tests.e2e.https.manual import API, HAPROXY, HTTPS, SHOP, TUTORIAL, TWO_BALANCERS, blocks
 from tests.support.certificates import issue
@@ -62,7 +62,7 @@ def in_parallel(action: Callable[..., object], items: Iterable[object]) -> list:
 
 def type_on(hosts: Iterable[Host], *commands: str) -> None:
     """Run commands on each of the hosts, in the directory that contains the packages."""
-    in_parallel(lambda host: run_readme_commands(host, list(commands)), hosts)
+    in_parallel(lambda host: run_commands(host, list(commands)), hosts)
 
 
 def append(path: str, text: str) -> str:
