@@ -60,12 +60,18 @@ class StoppedRelease(NamedTuple):
     hosts: tuple[str, ...]
 
 
-class Backend(NamedTuple):
+class Backend:
     """The hosts of a backend by name, and how many of them may be out of rotation."""
 
-    name: str
-    hosts: Mapping[str, Host]
-    limit: int
+    def __init__(self, name: str, hosts: Mapping[str, Host], limit: int) -> None:
+        self.name = name
+        self.hosts = hosts
+        self.limit = limit
+        self._responses = sum((host.responses for host in hosts.values()), Responses())
+        self._by_release: dict[str, list[Host]] = {}  # the hosts that run it, or on which it has failed
+        for host in hosts.values():
+            for release in {host.release, *(hold.release for hold in host.failed_holds)} - {""}:
+                self._by_release.setdefault(release, []).append(host)
 
     def has_release(self, release: str) -> bool:
         """Return whether any host runs `release`."""
@@ -73,10 +79,9 @@ class Backend(NamedTuple):
 
     def taken_out_by(self, release: str) -> list[Host]:
         """Return the hosts that `release` has taken out. A release without a name takes out none."""
-        if not release:
-            return []
-        others = sum((host.responses for host in self.hosts.values() if host.release != release), Responses())
-        return [host for host in self.hosts.values() if _is_taken_out(host, release, others)]
+        hosts = self._by_release.get(release, ())
+        others = self._responses - sum((h.responses for h in hosts if h.release == release), Responses())
+        return [host for host in hosts if _is_taken_out(host, release, others)]
 
     def stopped_releases(self) -> Iterator[StoppedRelease]:
         """Yield the releases that have used up the limit."""
@@ -108,11 +113,6 @@ class Snapshot:
             setting = config.max_unavailable_by_backend.get(name, config.max_unavailable)
             self._backends[name] = Backend(name, hosts, deploy_limit(setting, len(names)))
         return self._backends[name]
-
-    def stopped_releases(self) -> list[StoppedRelease]:
-        """Return the releases whose deploys are rejected now."""
-        backends = map(self.backend, self.decisions.config.backends)
-        return [stopped for backend in backends for stopped in backend.stopped_releases()]
 
     @cached_property
     def _planned(self) -> Mapping[str, Mapping[str, list[Server]]]:

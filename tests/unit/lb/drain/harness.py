@@ -135,4 +135,5 @@ class Balancer:
         return [self.ask(name, Question.DRAIN, hold_id, **fields) for _ in range(IDLE_POLLS)][-1]
 
     def stopped_releases(self):
-        return Snapshot(self.decisions, self.views, self.error_rates, self.now).stopped_releases()
+        snapshot = Snapshot(self.decisions, self.views, self.error_rates, self.now)
+        return list(snapshot.backend("web").stopped_releases())
