@@ -95,7 +95,7 @@ class BaseConfig(Struct, frozen=True):
             max_unavailable=current.max_unavailable,
             max_unavailable_by_backend=current.max_unavailable_by_backend,
         )
-        content = self.renderer.render(make_plan([], config).plan).content
+        content = self.renderer.render(make_plan([], config).plan)
         variables = self.files.variables
         own = {
             (listener.host or WILDCARDS[0], listener.port)
@@ -134,7 +134,7 @@ def lost_frontends(config: LbConfig, found: FileOnDisk, renderer: ConfigRenderer
     """
     if found.content is None or found.is_user_managed or config.template:
         return ()
-    kept = {key for key, _ in _frontend_lines(renderer.render(make_plan((), config.plan()).plan).content)}
+    kept = {key for key, _ in _frontend_lines(renderer.render(make_plan((), config.plan()).plan))}
     # Earlier versions and custom templates write each route as a rule of its own.
     kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
     lost = (line for key, line in _frontend_lines(found.content) if key not in kept)

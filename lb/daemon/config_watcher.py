@@ -172,8 +172,8 @@ class ConfigWatcher:
         except SwapError as error:
             reason = str(error).replace(str(self._file.target), str(source.followed))
             raise ConfigError(reason) from error
-        wanted = source.renderer.render(plan).content
-        before = self.source.renderer.render(plan.emptied()).content
+        wanted = source.renderer.render(plan)
+        before = self.source.renderer.render(plan.emptied())
         can_try = shares_network_namespace(self._config().sockets.existing_master())
         if can_try and (problem := find_unbindable(before, wanted, source.files.variables)):
             raise ConfigError(problem)

@@ -48,7 +48,7 @@ from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.haproxy.process.inspection import files_read_by, master_user
 from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.render.lint import health_check_note
-from lb.haproxy.render.renderer import ConfigRenderer, Rendered
+from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
@@ -71,7 +71,7 @@ class _LatestRenderer(NamedTuple):
 
     get: Callable[[], ConfigRenderer]
 
-    def render(self, plan: Plan) -> Rendered:
+    def render(self, plan: Plan) -> bytes:
         """Return the file for `plan`."""
         return self.get().render(plan)
 
@@ -441,7 +441,7 @@ class Daemon:
             log.info("haproxy keeps serving", extra=extra)
 
     def _render(self, claims: Sequence[Registration]) -> bytes:
-        return self._source.renderer.render(make_plan(claims, self._plan_config).plan).content
+        return self._source.renderer.render(make_plan(claims, self._plan_config).plan)
 
 
 def _make_state(haproxy: HAProxy) -> None:

@@ -36,7 +36,7 @@ def carried_lines_validator(file: ConfigFile, config: LbConfig) -> Callable[[Car
     def refuse(carried: Carried) -> str:
         try:
             renderer = Renderer(config.render_for_host(carried), config.read_template())
-            validate(file, renderer.render(make_plan((), config.plan()).plan).content, config)
+            validate(file, renderer.render(make_plan((), config.plan()).plan), config)
         except GossipError as error:
             return str(error)
         return ""

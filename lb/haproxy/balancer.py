@@ -193,7 +193,7 @@ class HAProxyBalancer:
         Raises:
             ConfigError: it cannot be rendered.
         """
-        return self._renderer.render(plan).content
+        return self._renderer.render(plan)
 
     async def prepare_renderer(self, renderer: ConfigRenderer, plan: Plan) -> None:
         """Render `plan` ahead of `use_renderer`, which would block the event loop on a large site."""
@@ -224,7 +224,7 @@ class HAProxyBalancer:
 
 def _render(renderer: ConfigRenderer, plan: Plan) -> ParsedConfig | RenderError:
     try:
-        content = renderer.render(plan).content
+        content = renderer.render(plan)
         problems = renderer.inspect(content, plan)
     except ConfigError as error:
         return RenderError(str(error))

@@ -162,7 +162,7 @@ def test_lines_preserved_by_take_over_are_kept(site):
     assert json.loads(msgspec.json.encode(carried)) == json.loads(
         (site.directory / ".lb.carried").read_bytes()
     )
-    text = Renderer(with_carried(RenderConfig(), carried)).render(PLAN).content.decode()
+    text = Renderer(with_carried(RenderConfig(), carried)).render(PLAN).decode()
     kept = {line.strip() for line in text.splitlines()}
     assert kept >= {*carried.global_lines, *carried.defaults_lines, "timeout client 50000ms", "user haproxy"}
 
@@ -236,8 +236,8 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)
-    assert b"\n    server web-1 10.0.0.1:8080 id 1148295930 weight 100 check" in rendered.content
+    assert b"\n    server web-1 10.0.0.1:8080 id 1148295930 weight 100 check" in rendered
     path = tmp_path / "haproxy.cfg"
-    path.write_bytes(rendered.content)
+    path.write_bytes(rendered)
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -93,7 +93,7 @@ def owned_cfg(data: bytes) -> None:
     renderer = ManagedBlockRenderer(data, backends, RenderConfig())
     new = (Backend(name, (Server("new", "new", name, "10.9.9.9", 80, 100, 7),)) for name in backends)
     plan = Plan(tuple(new))
-    content = renderer.render(plan).content
+    content = renderer.render(plan)
     assert remove_managed_blocks(content) == renderer.base
     renderer.inspect(content, plan)
     find_change(parse_config(data), parse_config(content))

@@ -69,7 +69,7 @@ class HAProxySite:
 
     def render(self, facts: Sequence[MemberFact]) -> bytes:
         """Return a haproxy.cfg for these members."""
-        return self.renderer.render(plan_members(facts, self._plan).plan).content
+        return self.renderer.render(plan_members(facts, self._plan).plan)
 
     def supervisor(self, command: Sequence[str] | None = None, stop_timeout: float = 1.0) -> Supervisor:
         command = command or haproxy_command("haproxy", self.config, self.sockets.master)

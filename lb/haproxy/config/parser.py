@@ -216,15 +216,14 @@ def server_options(words: Sequence[str]) -> dict[str, str]:
     return {word: "" if _FLAG.fullmatch(word) else next(rest, "") for word in rest}
 
 
-def set_digest(blank: bytes) -> tuple[bytes, str]:
-    """Replace `BLANK_DIGEST` in `blank` with the file's digest. Return the new content and the digest."""
-    digest = file_digest(blank)
-    return _fill(_BLANK_FIELD, digest, blank), digest
+def set_digest(blank: bytes) -> bytes:
+    """Return `blank` with each `BLANK_DIGEST` replaced by the file's digest."""
+    return _fill(_BLANK_FIELD, file_digest(blank), blank)
 
 
 def renew_digest(content: bytes) -> bytes:
     """Return `content` with its digest fields updated to match the rest of the file."""
-    return set_digest(_fill(_DIGEST_FIELD, BLANK_DIGEST, content))[0]
+    return set_digest(_fill(_DIGEST_FIELD, BLANK_DIGEST, content))
 
 
 def file_digest(content: bytes) -> str:

@@ -34,7 +34,7 @@ def health_check_note(renderer: ConfigRenderer, plan: Plan) -> str:
             f"add 'option httpchk GET PATH' for {_ANY_PAGE}, and 'http-check send hdr Host NAME' {_IF_HOST}"
         )
     else:
-        file = UserConfig(renderer.render(plan.emptied()).content)
+        file = UserConfig(renderer.render(plan.emptied()))
         try:
             proxies = {name: file.proxy(name) for name in file.backends}
         except ConfigError:  # unlike a user-managed file, a template may have backends in .if blocks

@@ -35,7 +35,7 @@ from lb.haproxy.config.parser import (
 )
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
-from lb.haproxy.render.renderer import RenderConfig, Rendered
+from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import Backend, Plan, Server
@@ -106,7 +106,7 @@ class ManagedBlockRenderer:
         )
         self._global = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
 
-    def render(self, plan: Plan) -> Rendered:
+    def render(self, plan: Plan) -> bytes:
         """Return the operator's file with the servers of `plan` in its managed blocks.
 
         Raises:
@@ -131,14 +131,13 @@ class ManagedBlockRenderer:
                     protection.rules, rules_point.indent
                 )
             parts[self._above[end_point.above]] = make_managed_block(end, end_point.indent)
-        content, digest = set_digest(insert_managed_blocks(self.base, parts))
-        return Rendered(content, digest, plan.digest)
+        return set_digest(insert_managed_blocks(self.base, parts))
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
         """Return the problems in the managed blocks of `content`. The other lines must be unchanged."""
         if remove_managed_blocks(content) != self.base:
             return ("the lines outside the managed blocks differ from the user-managed file",)
-        reference = extract_managed_lines(self.render(plan.emptied()).content)
+        reference = extract_managed_lines(self.render(plan.emptied()))
         return inspect(extract_managed_lines(content), reference, self._managed_servers(plan))
 
     def _managed_servers(self, plan: Plan) -> Plan:

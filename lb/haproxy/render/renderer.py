@@ -224,18 +224,10 @@ class HostFacts(Struct, frozen=True):
     pages: Mapping[str, str] = {}  # the `page_arguments` of each page, by the path of its file
 
 
-class Rendered(Struct, frozen=True):
-    """A rendered configuration, its digest, and the digest of its plan."""
-
-    content: bytes
-    digest: str
-    backends_digest: str
-
-
 class ConfigRenderer(Protocol):
     """The interface of renderers, which turn a plan into the content of haproxy.cfg."""
 
-    def render(self, plan: Plan) -> Rendered:
+    def render(self, plan: Plan) -> bytes:
         """Return the file for `plan`.
 
         Raises:
@@ -289,7 +281,7 @@ class Renderer:
         indirect = {"close_spread_time": "global_defaults", "sticky_cookie": "backend.rules"}
         return any(name in self._text for name in (key, indirect.get(key, key)))
 
-    def render(self, plan: Plan) -> Rendered:
+    def render(self, plan: Plan) -> bytes:
         """Return the file for `plan`.
 
         Raises:
@@ -302,12 +294,11 @@ class Renderer:
             raise ConfigError(
                 "cannot use the template: it needs exactly one line 'setenv LB_DIGEST {{ digest }}'"
             )
-        content, digest = set_digest(blank)
-        return Rendered(content, digest, plan.digest)
+        return set_digest(blank)
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
         """Return the problems in `content`. Only its ``server`` lines may depend on members."""
-        return inspect(content, self.render(plan.emptied()).content, plan)
+        return inspect(content, self.render(plan.emptied()), plan)
 
     def _render(self, plan: Plan) -> str:
         config = self.config.effective

@@ -36,7 +36,7 @@ def check_template(renderer: ConfigRenderer, config: PlanConfig, admin_socket: s
             Runtime API socket.
     """
     plan = sample(config)
-    content = renderer.render(plan).content
+    content = renderer.render(plan)
     findings = list(renderer.inspect(content, plan))
     # A user-managed file gets the socket added, unless another of HAProxy's files defines it.
     if not isinstance(renderer, ManagedBlockRenderer) and not _has_admin_socket(content, admin_socket):

@@ -49,7 +49,7 @@ def test_error_has_the_line_number_in_the_user_config(
     path = write(site, f"{OWN}backend old\n    balance roundrobn\n")
     if has_marks:
         renderer = ManagedBlockRenderer(path.read_bytes(), ("nodes",), RenderConfig())
-        path.write_bytes(renderer.render(plan("a", "b")).content)
+        path.write_bytes(renderer.render(plan("a", "b")))
     line = path.read_text().splitlines().index("    balance roundrobn") + 1
     assert any(f"{path}:{line}]" in failure for failure in failures(check(site, capsys)[1]))
 
@@ -63,7 +63,7 @@ def test_error_has_the_line_number_in_the_template(
 
 
 def test_generated_line_is_identified_by_its_text() -> None:
-    content = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
+    content = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig()).render(plan("a"))
     numbers = {line: number for number, line in enumerate(content.decode().splitlines(), 1)}
     assert locate_line(numbers["# the end"], content, ORDINARY.encode()) == ORDINARY.count("\n")
     assert locate_line(numbers["    retries 3"], content, ORDINARY.encode()) == "retries 3"

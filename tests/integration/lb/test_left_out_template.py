@@ -56,7 +56,7 @@ def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: H
     released = "{ req.hdr(host),host_only,lower,rtrim(.) -m str a.example } { path,concat(/) -m beg /api/ }"
     render = with_routes(config.render, [Route("web", released, released)])
     template = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
-    site.config.write_bytes(Renderer(render, template).render(make_plan([], config.plan()).plan).content)
+    site.config.write_bytes(Renderer(render, template).render(make_plan([], config.plan()).plan))
     prepare(config)
     assert "clients lose" not in caplog.text
     prepare(lb_config(site, routes={"a.example/other": "web"}))
@@ -65,7 +65,7 @@ def test_routes_written_by_the_previous_release_are_not_reported_as_lost(site: H
 
 def test_only_the_removed_route_is_reported_as_lost(site: HAProxySite, caplog) -> None:
     config = lb_config(site, routes={"a.example": "web", "*.example/api": "web"})
-    site.config.write_bytes(Renderer(config.render).render(make_plan([], config.plan()).plan).content)
+    site.config.write_bytes(Renderer(config.render).render(make_plan([], config.plan()).plan))
     prepare(lb_config(site, routes={"a.example": "web"}))
     [record] = [r for r in caplog.records if r.getMessage().startswith("clients lose")]
     assert record.lost == "route:*.example:/api/ web"

@@ -94,7 +94,7 @@ async def test_a_get_is_sent_to_another_server_and_a_post_is_not(site: HAProxySi
             for name, port in ports.items()
         ]
         plan = plan_members(facts, PlanConfig(allow_loopback=True)).plan
-        async with site.running(renderer.render(plan).content):
+        async with site.running(renderer.render(plan)):
             found = {
                 method: Counter([await status(site, method) for _ in range(REQUESTS)])
                 for method in ("GET", "POST")

@@ -71,7 +71,7 @@ backend b
 @pytest.mark.parametrize("indent", ["\t", "\x0b ", "\x1e", "\x85", "\u2003"])
 def test_markers_are_found_at_any_indentation(indent: str) -> None:
     text = f"backend nodes\n{indent}balance first\n"
-    content = ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a")).content
+    content = ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()).render(plan("a"))
     assert remove_managed_blocks(content) == text.encode()
     assert not has_managed_block(unmark_blocks(content))
 

@@ -8,6 +8,7 @@ from lb.haproxy.config.parser import (
     configured_servers,
     count_digests,
     embedded_digest,
+    file_digest,
     is_unedited_generated,
     sections,
     set_digest,
@@ -96,9 +97,9 @@ BLANK = f"# digest {BLANK_DIGEST}\nglobal\n    setenv LB_DIGEST {BLANK_DIGEST}\n
 
 
 def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
-    content, digest = set_digest(BLANK)
-    assert embedded_digest(content) == digest
-    assert content.count(digest.encode()) == 2
+    content = set_digest(BLANK)
+    assert embedded_digest(content) == file_digest(content)
+    assert content.count(file_digest(content).encode()) == 2
     assert is_unedited_generated(content)
     assert not is_unedited_generated(content + b"# edited\n")
     assert count_digests(content) == 1
@@ -107,11 +108,11 @@ def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
 @pytest.mark.parametrize("behind", [" ", "\t# ours", "# ours", "\r"])
 def test_digest_line_may_end_with_whitespace_or_a_comment(behind: str) -> None:
     text = BLANK.decode().replace("LB_DIGEST ", "LB_DIGEST  ").removesuffix("\n") + f"{behind}\n"
-    content, digest = set_digest(text.encode())
-    assert embedded_digest(content) == digest
+    content = set_digest(text.encode())
+    assert embedded_digest(content) == file_digest(content)
     assert count_digests(content) == 1
     assert is_unedited_generated(content)
-    edited = set_digest(BLANK)[0].removesuffix(b"\n") + f"{behind}\n".encode()
+    edited = set_digest(BLANK).removesuffix(b"\n") + f"{behind}\n".encode()
     assert count_digests(edited) == 1
     assert not is_unedited_generated(edited)
 

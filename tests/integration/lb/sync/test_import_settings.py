@@ -26,11 +26,7 @@ def lost(text: str) -> list[str]:
 
 
 def render(adoption: ImportResult) -> bytes:
-    return (
-        Renderer(with_carried(RenderConfig(), adoption.carried))
-        .render(make_plan([], PlanConfig()).plan)
-        .content
-    )
+    return Renderer(with_carried(RenderConfig(), adoption.carried)).render(make_plan([], PlanConfig()).plan)
 
 
 def words_of(content: bytes, keyword: str) -> set[tuple[str, ...]]:

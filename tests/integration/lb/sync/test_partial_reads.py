@@ -23,7 +23,7 @@ def content(site: HAProxySite, *ports: int) -> bytes:
     """Return a file with the server `OTHER`, and with a server at each of `ports` in the backend web."""
     servers = [Registration("web", f"web-{port}", HOST, port, 100) for port in ports]
     servers.append(Registration(OTHER.backend, OTHER.server, HOST, 1, 100))
-    return site.renderer.render(make_plan(servers, PlanConfig(backends=("web", "api"))).plan).content
+    return site.renderer.render(make_plan(servers, PlanConfig(backends=("web", "api"))).plan)
 
 
 async def test_new_server_is_added_with_the_third_request_and_no_other_backend_is_read(

@@ -22,7 +22,7 @@ def render(*servers: tuple[str, str, int, int]) -> bytes:
         )
         for name, host, port, weight in servers
     ]
-    return Renderer(RenderConfig()).render(plan_members(facts, PLAN).plan).content
+    return Renderer(RenderConfig()).render(plan_members(facts, PLAN).plan)
 
 
 CONTENT = render(("a", "10.0.0.1", 80, 100), ("b", "fd00::1", 81, 7))

@@ -26,7 +26,7 @@ from lb.state_files.state_file import MAX_STATE_BYTES
 
 SOCKET = "/run/haproxy/admin.sock"
 FOREIGN = b"# hand-written by ops\nglobal\n    user www\n    daemon\nfrontend f\n    bind :80\n\xff\n"
-OURS, _ = set_digest(f"global\n    setenv LB_DIGEST {BLANK_DIGEST}\n".encode())
+OURS = set_digest(f"global\n    setenv LB_DIGEST {BLANK_DIGEST}\n".encode())
 
 
 @pytest.fixture

@@ -42,6 +42,6 @@ def rendered(base: str, *members: str, backend: str = "nodes") -> str:
     """Return the file for these members."""
     renderer = ManagedBlockRenderer(base.encode(), (backend,), RenderConfig())
     wanted = plan(*members, backend=backend)
-    content = renderer.render(wanted).content
+    content = renderer.render(wanted)
     assert renderer.inspect(content, wanted) == ()
     return content.decode()

@@ -21,7 +21,7 @@ SERVER_LINE = re.compile(
     rb"    server [A-Za-z0-9][A-Za-z0-9_.-]{0,62} (?:[0-9.]{7,15}|\[[0-9a-f:]{2,39}\]):[0-9]{1,5}"
     rb" id [0-9]{1,10} weight [0-9]{1,3} check"
 )
-EMPTY = RENDERER.render(plan_members([], CONFIG).plan).content
+EMPTY = RENDERER.render(plan_members([], CONFIG).plan)
 
 NAMES = [
     "x 127.0.0.1:1\nlisten evil\n bind *:6666\n stats admin if TRUE\n",
@@ -112,7 +112,7 @@ def fact(name, host="10.0.0.1", tags=None):
 
 def render(facts):
     planned = plan_members(facts, CONFIG)
-    return planned, RENDERER.render(planned.plan).content
+    return planned, RENDERER.render(planned.plan)
 
 
 def without_digests(content):

@@ -58,11 +58,11 @@ def test_user_lines_are_preserved_and_rendering_is_idempotent(
     except ConfigError as error:
         assert "begins inside an .if block" in str(error)  # noqa: PT017
         return
-    content = renderer.render(plan(*members)).content
+    content = renderer.render(plan(*members))
     assert remove_managed_blocks(content) == user_config
     assert renderer.inspect(content, plan(*members)) == ()
     again = ManagedBlockRenderer(content, ("nodes",), RenderConfig())
-    assert again.render(plan(*members)).content == content
+    assert again.render(plan(*members)) == content
 
 
 def verdict(text: str, folder: Path) -> str:
@@ -117,7 +117,7 @@ def test_a_backend_with_cookies_has_one_for_each_server() -> None:
 def test_servers_use_the_default_weight_unless_members_have_weights() -> None:
     assert "weight" not in servers(ORDINARY, "web-1")[0]
     renderer = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig(), has_weights=True)
-    assert b" weight 100 " in renderer.render(plan("web-1")).content
+    assert b" weight 100 " in renderer.render(plan("web-1"))
 
 
 def test_existing_server_line_is_used_for_a_member_at_its_address() -> None:
@@ -133,14 +133,14 @@ def test_each_backend_has_its_own_managed_block() -> None:
     renderer = ManagedBlockRenderer(text.encode(), ("nodes", "api"), RenderConfig())
     config = PlanConfig(backends=("nodes", "api"))
     registrations = [Registration("api", "a", "10.0.0.1", 1, 1), Registration("nodes", "n", "10.0.0.2", 1, 1)]
-    nodes, api = renderer.render(make_plan(registrations, config).plan).content.decode().split("backend api")
+    nodes, api = renderer.render(make_plan(registrations, config).plan).decode().split("backend api")
     assert "server n " in nodes
     assert "server a " in api
 
 
 def test_changed_user_lines_fail_verification() -> None:
     renderer = ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), RenderConfig())
-    content = renderer.render(plan("web-1")).content
+    content = renderer.render(plan("web-1"))
     assert renderer.inspect(content.replace(b"maxconn", b"maxcon"), plan("web-1"))
     assert renderer.inspect(content.replace(b"10.0.0.1", b"10.0.0.9"), plan("web-1"))
 
@@ -150,9 +150,9 @@ def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
     whole = ManagedBlockRenderer(
         ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE
     ).render(Plan(()))
-    assert not is_unedited_generated(shared.content)
-    assert embedded_digest(shared.content) == file_digest(shared.content) == shared.digest
-    assert is_unedited_generated(whole.content)
+    assert not is_unedited_generated(shared)
+    assert embedded_digest(shared) == file_digest(shared)
+    assert is_unedited_generated(whole)
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def files(*above: str, below: str = "", is_known: bool = True) -> FileSet:
 
 def rendered(files: FileSet, text: str = BACKEND) -> str:
     renderer = ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig(), files=files)
-    return renderer.render(plan("a")).content.decode()
+    return renderer.render(plan("a")).decode()
 
 
 @pytest.mark.parametrize(

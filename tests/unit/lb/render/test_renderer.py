@@ -23,7 +23,7 @@ def render(template=None, plan=PLAN, **settings):
 
 
 def lines(rendered):
-    return rendered.content.decode().split("\n")
+    return rendered.decode().split("\n")
 
 
 def test_each_server_is_one_line_with_name_address_id_and_weight():
@@ -41,28 +41,28 @@ def test_the_same_plan_gives_the_same_bytes():
 
 
 def test_the_file_ends_in_a_newline():
-    assert render().content.endswith(b"check\n")
+    assert render().endswith(b"check\n")
 
 
 def test_the_digest_in_the_file_is_that_of_the_file_with_its_digests_blanked():
     rendered = render()
-    assert rendered.digest == file_digest(rendered.content) == embedded_digest(rendered.content)
-    assert rendered.content.decode().count(rendered.digest) == 2
-    assert BLANK_DIGEST.encode() not in rendered.content
+    assert file_digest(rendered) == embedded_digest(rendered)
+    assert rendered.decode().count(file_digest(rendered)) == 2
+    assert BLANK_DIGEST.encode() not in rendered
 
 
 def test_truncated_file_does_not_match_its_digest():
-    content = render().content
+    content = render()
     for end in range(len(content)):
         assert embedded_digest(content[:end]) in (None, embedded_digest(content))
         assert embedded_digest(content[:end]) != file_digest(content[:end])
 
 
 def test_the_backends_digest_is_the_plans_and_does_not_depend_on_the_template():
-    built_in, custom = render(), render(HEAD)
-    assert built_in.backends_digest == custom.backends_digest == PLAN.digest
-    assert f"# backends {PLAN.digest}".encode() in built_in.content
-    assert built_in.digest != custom.digest
+    built_in, custom = render(), render(HEAD + "# backends {{ backends_digest }}\n")
+    assert f"# backends {PLAN.digest}".encode() in built_in
+    assert f"# backends {PLAN.digest}".encode() in custom
+    assert file_digest(built_in) != file_digest(custom)
 
 
 @pytest.mark.parametrize(
@@ -91,11 +91,11 @@ def test_the_template_ships_every_default(line):
 
 
 def test_the_stats_page_gives_no_admin_rights():
-    assert b"stats admin" not in render().content
+    assert b"stats admin" not in render()
 
 
 def test_the_stats_page_can_be_switched_off():
-    assert b"frontend stats" not in render(stats_bind=None).content
+    assert b"frontend stats" not in render(stats_bind=None)
 
 
 def test_settings_reach_the_file():
@@ -123,7 +123,7 @@ def test_http_health_check_can_be_configured():
 
 
 def test_sticky_cookie_can_be_configured():
-    text = render(sticky_cookie="SRV").content.decode()
+    text = render(sticky_cookie="SRV").decode()
     assert "    cookie SRV_web insert indirect nocache httponly dynamic\n" in text
 
 
@@ -223,7 +223,7 @@ def test_no_expression_can_print_a_haproxy_metacharacter(bad):
 
 
 def test_safe_filter_lets_a_template_print_arbitrary_text():
-    assert b"\nlog stdout format raw\n" in render(HEAD + "{{ 'log stdout format raw'|safe }}\n").content
+    assert b"\nlog stdout format raw\n" in render(HEAD + "{{ 'log stdout format raw'|safe }}\n")
 
 
 @pytest.mark.haproxy
@@ -242,7 +242,7 @@ def test_haproxy_accepts_the_file(tmp_path, plan, settings):
             admin_socket="/tmp/only-checked.sock",
             state_file=str(state),
             **settings,
-        ).content
+        )
     )
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -301,12 +301,12 @@ def test_no_frontend_shares_its_name_with_a_backend():
         frontends=(Frontend("web", (":80",), "web"), Frontend("web-in-in", (":81",), "web-in"))
     )
     plan = make_plan([], PlanConfig(backends=("web", "web-in", "stats"))).plan
-    text = Renderer(config).render(plan).content.decode()
+    text = Renderer(config).render(plan).decode()
     names = [line.split()[1] for line in text.splitlines() if line.startswith(("frontend", "backend"))]
     assert names == ["web-in-in-in", "web-in-in", "stats-in", "stats", "web", "web-in"]
 
 
 @pytest.mark.parametrize(("value", "is_printed"), [("30s", False), ("60s", True)])
 def test_close_spread_time_is_written_only_if_configured(value, is_printed):
-    content = Renderer(RenderConfig(close_spread_time=value)).render(PLAN).content
+    content = Renderer(RenderConfig(close_spread_time=value)).render(PLAN)
     assert (b"close-spread-time" in content) == is_printed

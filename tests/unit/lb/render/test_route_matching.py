@@ -56,7 +56,7 @@ def serving(table, template, directory):
     config = load_lb_config(flags | files, None, {})
     rendered = Renderer(config.render, TEMPLATES[template]).render(make_plan([], config.plan()).plan)
     reply = rb'\g<0>\n    http-request return status 200 hdr reply "%[be_name] %[url,sha1,hex]" if TRUE'
-    (directory / "haproxy.cfg").write_bytes(re.sub(rb"(?m)^backend .*", reply, rendered.content))
+    (directory / "haproxy.cfg").write_bytes(re.sub(rb"(?m)^backend .*", reply, rendered))
     (directory / "state").write_text("1\n")
     with subprocess.Popen(["haproxy", "-db", "-f", directory / "haproxy.cfg"]) as process:
         try:

@@ -140,7 +140,7 @@ def test_haproxy_accepts_every_route_that_passes_validation(tmp_path_factory, ta
         config = with_routes(config, parse(accepted))
     plan = plan_members([], load_lb_config({"backends": ("web", "api")}, None, {}).plan()).plan
     path = tmp_path_factory.getbasetemp() / "routes.cfg"
-    path.write_bytes(Renderer(config).render(plan).content)
+    path.write_bytes(Renderer(config).render(plan))
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
 
@@ -245,9 +245,7 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port), "for": name})
             for name, port in ports.items()
         ]
-        content = (
-            Renderer(config.render).render(plan_members(facts, config.plan(allow_loopback=True)).plan).content
-        )
+        content = Renderer(config.render).render(plan_members(facts, config.plan(allow_loopback=True)).plan)
         async with site.running(content):
             found = {
                 route: await answer(site, *route)

@@ -52,7 +52,7 @@ def load(tmp_path: Path, text: str) -> LbConfig:
 def render(config: LbConfig, names: tuple[str, ...] = ("a.example",), template: str | None = None) -> bytes:
     https = Https(config.https, "/list", names, config.https.acme_thumbprint)
     renderer = Renderer(config.render, template).with_https(https if config.https.certificates else None)
-    return renderer.render(sample(config.plan())).content
+    return renderer.render(sample(config.plan()))
 
 
 def lines_of(content: bytes, backend: str) -> list[str]:
@@ -176,7 +176,7 @@ def test_a_user_managed_file_takes_deploy_limits_and_gains_no_headers(tmp_path: 
     source = find_base_config(config, FileOnDisk(None, None))
     plan = source.with_static_entries(LbConfig().plan())
     assert (plan.max_unavailable, plan.max_unavailable_by_backend) == ("2", {"web": "50%"})
-    content = source.renderer.render(sample(plan)).content.lower()
+    content = source.renderer.render(sample(plan)).lower()
     assert not any(word in content for word in (b"forward", b"redirect", b"tunnel"))
     for more in ('balance = "first"', '[lb.https]\ncertificates = "/c"'):
         with pytest.raises(ConfigError, match="has no effect on"):
@@ -277,7 +277,7 @@ def test_a_page_stays_one_word_of_one_line(text: str, path: str) -> None:
     files = [
         Renderer(config.render, None, HostFacts(pages=each)).render(sample(config.plan())) for each in pages
     ]
-    given_page, plain = (parse_config(file.content) for file in files)
+    given_page, plain = (parse_config(file) for file in files)
     assert list(map(len, given_page.other_lines)) == list(map(len, plain.other_lines))
     assert given_page.proxies["web"].is_in_maintenance
     assert b"$" not in given_page.content
@@ -288,7 +288,7 @@ def test_only_addresses_without_a_host_include_ipv6(tmp_path: Path) -> None:
     text = f"[[lb.haproxy.frontends]]\nbinds = {binds}\n"
     config = load(tmp_path, text + '[lb.backend.db]\ntcp_listen = [":85"]')
     renderer = Renderer(config.render, None, HostFacts(frozenset((80, 81, 82, 83, 85))))
-    lines = parse_config(renderer.render(sample(config.plan())).content).other_lines
+    lines = parse_config(renderer.render(sample(config.plan()))).other_lines
     assert [" ".join(words) for words in lines if "v6only" in words] == [
         "bind [::]:85 v6only",
         "bind [::]:80 v6only",
@@ -328,7 +328,7 @@ def test_a_setting_with_its_default_value_is_not_unset(tmp_path: Path) -> None:
         log = "stdout format raw local0 notice"
     """
     config = load(tmp_path, text)
-    parsed = parse_config(Renderer(config.render_for_host(carried)).render(sample(config.plan())).content)
+    parsed = parse_config(Renderer(config.render_for_host(carried)).render(sample(config.plan())))
     timeouts = [
         parsed.proxies["web"].find("timeout", name) for name in ("check", "connect", "tunnel", "server")
     ]
@@ -377,7 +377,7 @@ def start(config: LbConfig, previous: bytes | None, *backends: str) -> tuple[byt
     """Return the file and the warnings of a start. Each of `backends` has a server."""
     source = find_base_config(config, FileOnDisk(previous, None))
     plan = make_plan([Registration(each, "a", "127.0.0.1", 1, 100) for each in backends], config.plan()).plan
-    return source.renderer.render(plan).content, source.warnings
+    return source.renderer.render(plan), source.warnings
 
 
 @pytest.mark.parametrize("spoiled", ["", "x" * (MAX_PAGE_BYTES + 1)], ids=["empty", "large"])

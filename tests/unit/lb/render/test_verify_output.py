@@ -11,8 +11,8 @@ REGISTRATIONS = [
 ]
 PLAN = make_plan(REGISTRATIONS, PlanConfig(backends=("web", "api"))).plan
 RENDERER = Renderer(RenderConfig())
-CONTENT = RENDERER.render(PLAN).content
-REFERENCE = RENDERER.render(PLAN.emptied()).content
+CONTENT = RENDERER.render(PLAN)
+REFERENCE = RENDERER.render(PLAN.emptied())
 LINE = b"    server web-1 10.0.0.1:80 id 1148295930 weight 100 check\n"
 
 
@@ -38,7 +38,7 @@ def test_file_from_a_custom_template_passes():
         "{% endfor %}\n{% endfor %}\n"
     )
     renderer = Renderer(RenderConfig(), template)
-    content, reference = (renderer.render(plan).content for plan in (PLAN, PLAN.emptied()))
+    content, reference = (renderer.render(plan) for plan in (PLAN, PLAN.emptied()))
     assert findings(content, reference=reference) == ()
 
 
