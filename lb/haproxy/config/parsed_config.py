@@ -20,13 +20,13 @@ from lb.haproxy.config.parser import (
     Line,
     Section,
     ServerAddress,
-    ServerName,
     find_digest,
     sections,
     server_address,
     templated_servers,
 )
 from lb.haproxy.config.proxy import Proxy, proxies_of, written_weight
+from lb.policy.view import ServerName
 
 
 class ServerLine(Struct, frozen=True, gc=False):

@@ -18,7 +18,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 
 from gossip.host_port import parse_port
-from lb.policy.view import ServerName as ServerName  # noqa: PLC0414
+from lb.policy.view import ServerName
 
 BLANK_DIGEST = "0" * 64
 DIGEST_VARIABLE = "LB_DIGEST"
