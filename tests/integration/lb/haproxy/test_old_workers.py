@@ -5,10 +5,10 @@ import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.old_worker_routing import NO_SERVER, reroute_commands
-from tests.unit.lb.view.views import row, servers
 from tests.integration.lb.haproxy.custom_config import Client, configuration
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async
+from tests.unit.lb.view.views import row, servers
 
 UP, DRAIN, DOWN = (row(status) for status in ("UP", "DRAIN", "DOWN"))
 BACKUP = row("UP", bck=1)

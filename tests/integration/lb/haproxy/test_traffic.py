@@ -33,4 +33,6 @@ async def test_serving_servers_are_the_servers_that_receive_requests(
             assert not (await admin.ask(step)).strip()
             answered = {await Client(site).get() for _ in range(6)} - {None}
             view = await site.haproxy.observer.view()
-            assert answered == {n.server for n, each in view.servers.items() if each.traffic.gets_requests}, step
+            assert answered == {n.server for n, each in view.servers.items() if each.traffic.gets_requests}, (
+                step
+            )

@@ -72,7 +72,9 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
             await observer.view()
             for request in REQUESTS:
                 for is_reused in (False, True):
-                    sent = await trio.to_thread.run_sync(partial(send, site.port, request, is_reused=is_reused))
+                    sent = await trio.to_thread.run_sync(
+                        partial(send, site.port, request, is_reused=is_reused)
+                    )
                     expected += Responses(sent.total(), sent[True])
                     failures[request, is_reused] = sent[True]
                     await eventually_async(is_counted)

@@ -1,4 +1,4 @@
-"""Health checks that only time out never empty a backend, and do not keep a hung server next to a good one."""
+"""Health checks that only time out never empty a backend, and keep no hung server next to a good one."""
 
 import pytest
 

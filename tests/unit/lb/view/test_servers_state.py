@@ -35,7 +35,11 @@ def config(*servers: str) -> ParsedConfig:
 
 def test_table_has_the_address_and_admin_state_of_each_server() -> None:
     found = worker(row("a", "10.0.0.1", 80), row("b", "::1", 81, admin=8), row("c", "-", 0, 1))
-    assert [(each.host, each.port) for each in found.addresses.values()] == [("10.0.0.1", 80), ("::1", 81), (None, 0)]
+    assert [(each.host, each.port) for each in found.addresses.values()] == [
+        ("10.0.0.1", 80),
+        ("::1", 81),
+        (None, 0),
+    ]
     assert list(found.states.values()) == [AdminState.READY, AdminState.DRAIN, AdminState.MAINT]
     assert found.serving("web") == {ServerName("web", "a")}
 
@@ -54,7 +58,10 @@ def test_malformed_row_is_an_error(line: str) -> None:
 
 def test_difference_lists_missing_extra_and_moved_servers() -> None:
     found = worker(
-        row("x", "10.0.0.1", 80), row("moved", "10.0.0.2", 80), row("n", "10.0.0.7", 9), row("gone", "::1", 80, 8)
+        row("x", "10.0.0.1", 80),
+        row("moved", "10.0.0.2", 80),
+        row("n", "10.0.0.7", 9),
+        row("gone", "::1", 80, 8),
     )
     assert (
         describe_difference(config("y 10.0.0.1:80", "moved 10.0.0.2:81", "n n.test:9"), found)

@@ -47,7 +47,15 @@ def test_traffic_and_health_follow_from_the_status_and_the_last_check(columns, t
 )
 def test_check_describes_the_last_result(columns, flags):
     check = servers(columns)[A].check
-    names = "is_http is_redirect is_running is_changing is_agent_down has_failed has_timed_out".split()
+    names = [
+        "is_http",
+        "is_redirect",
+        "is_running",
+        "is_changing",
+        "is_agent_down",
+        "has_failed",
+        "has_timed_out",
+    ]
     assert {name for name in names if getattr(check, name)} == flags
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from lb.policy.view import ServerName, Servers, ServerView, Traffic
 from lb.haproxy.failover.stall_detector import QUIET_GAP, STALL_THRESHOLD, StallDetector
+from lb.policy.view import ServerName, Servers, ServerView, Traffic
 
 WEB = ServerName("web", "a")
 
