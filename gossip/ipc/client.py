@@ -218,7 +218,8 @@ class Client:
                 size += len(pushed.record.origin) + len(pushed.record.payload) + RECORD_BYTES
                 if size > MAX_QUERY_BYTES:
                     raise RemoteProtocolError(f"the responses to a query exceed {MAX_QUERY_BYTES} bytes")
-                yield pushed.record
+                if pushed.record.origin:  # Serf may send empty records while its query ends
+                    yield pushed.record
         raise AgentClosedError(f"agent at {self._address} closed the connection")
 
     def respond(self, number: int, payload: bytes) -> None:

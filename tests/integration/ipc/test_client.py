@@ -322,6 +322,16 @@ def test_endless_query_responses_raise_an_error_at_the_size_limit(monkeypatch):
         list(client.query(SendQuery("q")))
 
 
+def test_empty_records_at_the_end_of_a_query_are_no_responses():
+    def answer(request):
+        records = [QueryRecord("response", "n1"), QueryRecord("response", ""), QueryRecord("done", "")]
+        pushed = b"".join(encode_record(request.seq, record) for record in records)
+        return encode_response(request) + (pushed if request.seq > 1 else b"")
+
+    with scripted_agent(answer) as address, Client(address) as client:
+        assert [record.origin for record in client.query(SendQuery("q"))] == ["n1"]
+
+
 def test_an_unexpected_response_is_a_protocol_error():
     def answer(request):
         return encode_response(request) if request.seq < 3 else b""
