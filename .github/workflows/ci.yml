@@ -42,4 +42,4 @@ jobs:
       - run: .ci/run
 
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: make soak REQUIRE=--require-programs
+        run: tests/tools/apt_install.sh openssh-server pssh && make soak REQUIRE=--require-programs

@@ -21,7 +21,7 @@ from tests.e2e.containers.engine import EngineError, run
 from tests.e2e.containers.podman import Podman, find_podman, podman
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
 
 GOSSIP = str(Path(sys.executable).with_name("gossip"))
 SERVER = ("/usr/bin/python3", "-m", "http.server", "8000")

@@ -2,7 +2,7 @@
 
 These tests must not run next to other containers. When an engine leaves a swarm, it forgets the DNS names of
 all its running containers (https://github.com/moby/moby/issues/45144). So ``make test`` skips them, and
-``make accept-containers`` runs them last.
+``make soak`` runs them last.
 """
 
 import tempfile

@@ -20,14 +20,12 @@ from tests.support.load import Http, Traffic
 from tests.support.site import STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
-playwright = pytest.importorskip(
-    "playwright.sync_api", reason="PLAYWRIGHT IS NOT INSTALLED: make accept-page"
-)
+playwright = pytest.importorskip("playwright.sync_api", reason="PLAYWRIGHT IS NOT INSTALLED: make page-peers")
 CHROMIUM = shutil.which("chromium")
 pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.soak,
-    pytest.mark.skipif(not CHROMIUM, reason="CHROMIUM IS NOT INSTALLED: make accept-page"),
+    pytest.mark.skipif(not CHROMIUM, reason="CHROMIUM IS NOT INSTALLED: make page-peers"),
     pytest.mark.filterwarnings("ignore"),  # those of Playwright's own event loop
 ]
 HOSTILE = "<img src=x onerror=alert(1)>"

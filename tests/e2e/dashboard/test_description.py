@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.soak,
     pytest.mark.skipif(
-        not find_spec("schemathesis"), reason="SCHEMATHESIS IS NOT INSTALLED: make accept-page"
+        not find_spec("schemathesis"), reason="SCHEMATHESIS IS NOT INSTALLED: make page-peers"
     ),
     pytest.mark.timeout(300),
 ]

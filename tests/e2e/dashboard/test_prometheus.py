@@ -26,9 +26,7 @@ from tests.support.waiting import eventually
 pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.soak,
-    pytest.mark.skipif(
-        not shutil.which("prometheus"), reason="PROMETHEUS IS NOT INSTALLED: make accept-page"
-    ),
+    pytest.mark.skipif(not shutil.which("prometheus"), reason="PROMETHEUS IS NOT INSTALLED: make page-peers"),
     pytest.mark.timeout(300),
 ]
 MONITORING = ROOT / "deploy" / "monitoring"

@@ -17,6 +17,7 @@ DIGITS = "9" * 5000
 NO_NUMBERS = ("", "x", "nan", "inf", "-1", "1e400", DIGITS, "\udcff")
 NO_DURATIONS = ("5x", "nan", "-1", "1e400", DIGITS + "x", "\udcff")
 ARGUMENTS = {
+    "cancel": ["n"],
     "explain": ["n"],
     "event": ["n"],
     "query": ["n"],
