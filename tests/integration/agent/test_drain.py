@@ -125,6 +125,29 @@ async def test_a_load_balancer_that_leaves_as_well_is_not_waited_for(caplog):
     assert "leaving while load balancers use this server" not in logged(caplog)
 
 
+async def test_a_load_balancer_that_is_still_leaving_is_waited_for(autojump_clock, caplog):
+    """Its HAProxy keeps running if the load balancer only restarts."""
+    async with (
+        running("web", "127.1.40.24") as web,
+        running("lb", "127.1.40.25", tags=TAGGED) as lb,
+        running("lb-2", "127.1.40.26", tags=TAGGED) as other,
+        trio.open_nursery() as nursery,
+    ):
+
+        def respond_to_web(balancer, query):
+            if query.source_node == "web":  # so the leave of lb lasts until its deadline
+                balancer.queries.respond(query, DRAINED)
+
+        for balancer in (lb, other):
+            balancer.queries.respondents.append(partial(respond_to_web, balancer))
+        await join(web, lb, other)
+        await eventually(lambda: len(lb.members()) == 3, "all members")
+        nursery.start_soon(lb.leave)
+        await eventually(lambda: statuses(web)["lb"] == "leaving", "the start of the load balancer's leave")
+        await web.leave()
+    assert logged(caplog)["drained by the load balancers"].balancers == 2
+
+
 async def test_leave_waits_for_serf_event_handlers(autojump_clock):
     async with running("web", "127.1.40.14") as web, running("lb", "127.1.40.15", tags={"role": "lb"}) as lb:
         left = []

@@ -75,3 +75,25 @@ def test_counters_that_fall_never_give_impossible_totals(readings):
     assert 0 <= total.errors <= total.responses
     assert 0 <= total.peer_errors <= total.peer_responses
     assert soak.rejection() in ("", soak.describe("web"))
+
+
+@pytest.mark.parametrize(
+    ("total", "in_flight"), [(Counters(3, 3, 10), 0), (Counters(0, 0, 10), 2)], ids=["5xx", "hung"]
+)
+@pytest.mark.parametrize(("balancers", "is_rejected"), [("a", False), ("ab", True)])
+def test_the_evidence_of_all_load_balancers_is_added_up(total, in_flight, balancers, is_rejected):
+    soak = Soak()
+    for counters in (Counters(), total, total):
+        soak.add(
+            dict.fromkeys(balancers, Report(Verdict.YES, requests=in_flight, counters={"web": counters}))
+        )
+    assert bool(soak.rejection(is_over=True)) is is_rejected
+
+
+@pytest.mark.parametrize("backend", ["api", "web"])
+def test_a_busy_healthy_backend_does_not_hide_the_errors_in_another(backend):
+    soak, healthy = Soak(), dict.fromkeys(("api", "web"), Counters(10_000, 0, 10_000))
+    for counters in (dict.fromkeys(healthy, Counters()), healthy | {backend: Counters(10, 10, 10)}):
+        soak.add({"lb": Report(Verdict.YES, counters=counters)})
+    assert f"10 of 10 responses in {backend}" in soak.rejection()
+    assert (soak.needs_more(), soak.final_rejection()) == (True, soak.rejection())

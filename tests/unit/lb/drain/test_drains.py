@@ -15,8 +15,10 @@ from lb.drain import open_queries
 from lb.drain.drain_progress import IDLE_POLLS, TOO_FEW
 from lb.drain.leaves import REPLACEMENT_TIME, SUCCESSOR_TIME
 from lb.drain.open_queries import FAST_INTERVAL, FAST_PERIOD, MARGIN, MAX_WAIT, SLOW_INTERVAL, is_from
-from lb.policy.view import Traffic
+from lb.policy.view import ServerName, Traffic
 from tests.unit.lb.drain.harness import DOWN, DRAINED, MAINTENANCE, UP, WEB, Balancer
+
+SEVERAL = {"svc.web": "80 82", "svc.api": "81"}
 
 
 def draining(count=2, phase=Phase.DRAINING, **settings):
@@ -74,6 +76,40 @@ def test_the_only_server_keeps_serving_but_a_last_healthy_server_is_needed():
         1,
     )
     assert draining(min_backends=2).drain("a").reason == TOO_FEW
+
+
+@pytest.mark.parametrize(
+    ("hosts", "target", "verdict"),
+    [
+        ({"b": WEB | {"weight": "0"}}, "web", Verdict.ONLY),
+        ({"b": {"svc.api": "81"}}, "web", Verdict.ONLY),
+        ({"a": {"svc.web": "80 81"}}, "web", Verdict.ONLY),
+        ({"a": {"svc.web": "80 81"}}, "web=80", Verdict.NEEDED),
+        ({"b": WEB}, "web", Verdict.NEEDED),
+    ],
+)
+def test_a_last_server_waits_only_for_a_server_that_could_take_its_requests(hosts, target, verdict):
+    balancer = Balancer(1, hosts, weight_tag="weight")
+    balancer.views = dict.fromkeys(balancer.views, DOWN) | {ServerName("web", "a"): UP}
+    balancer.hold("a", Phase.DRAINING, targets=(target,))
+    assert balancer.drain("a", targets=(target,)).verdict is verdict
+
+
+@pytest.mark.parametrize(("backend", "server"), [("web", "a"), ("web", "a:82"), ("api", "a")])
+@pytest.mark.parametrize(
+    "view",
+    [UP, replace(MAINTENANCE, requests=1), replace(MAINTENANCE, is_disabling=True)],
+    ids=["in rotation", "busy", "disabling"],
+)
+def test_any_server_of_a_host_that_is_in_use_restarts_the_count_of_idle_polls(backend, server, view):
+    balancer = Balancer(0, dict.fromkeys("ab", SEVERAL))
+    targets, idle, is_drained = ("web", "api"), [MAINTENANCE] * IDLE_POLLS, []
+    balancer.hold("a", Phase.DRAINING, targets=targets)
+    balancer.views |= {name: MAINTENANCE for name in balancer.views if name.server.startswith("a")}
+    for shown in (*idle[1:], view, *idle):
+        balancer.show(server, shown, backend)
+        is_drained.append(balancer.ask("a", Question.DRAIN, targets=targets).verdict is Verdict.YES)
+    assert is_drained.index(True) == len(is_drained) - 1
 
 
 def test_a_failed_host_without_a_configured_server_still_counts_as_a_host_of_its_backend():
@@ -175,7 +211,9 @@ def waits_for_a_replacement(balancer, name="a"):
     return is_waiting
 
 
-@pytest.mark.parametrize(("later", "waits"), [(0.1, True), (REPLACEMENT_TIME, False)])
+@pytest.mark.parametrize(
+    ("later", "waits"), [(0.1, True), (REPLACEMENT_TIME - 1, True), (REPLACEMENT_TIME, False)]
+)
 @pytest.mark.parametrize("event", ["another member left", "the load balancer restarted"])
 def test_the_last_server_waits_only_if_another_one_may_be_about_to_return(event, later, waits):
     balancer = Balancer(1, {"b": {}})
@@ -188,6 +226,11 @@ def test_the_last_server_waits_only_if_another_one_may_be_about_to_return(event,
         balancer.restart()
     balancer.wait(later)
     assert waits_for_a_replacement(balancer) is waits
+
+
+@pytest.mark.parametrize("tags", [WEB | {"weight": "0"}, {"svc.api": "81"}])
+def test_a_leaving_last_server_does_not_wait_for_one_that_could_not_take_its_requests(tags):
+    assert not waits_for_a_replacement(Balancer(1, {"b": tags}, weight_tag="weight"))
 
 
 def test_the_last_server_still_waits_for_the_previous_one_when_it_asks_a_second_time():

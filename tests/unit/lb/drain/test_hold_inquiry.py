@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.drain.hold_query import Counters, Question, Verdict, tags_digest
-from gossip.drain.holds import Phase
+from gossip.drain.holds import Kind, Phase
 from gossip.drain.protocol import HELD, NOT_MINE, UNUSED, USE, USED
 from lb.drain.open_queries import MAX_WAIT
 from lb.policy.health import Health
@@ -12,6 +12,7 @@ from lb.policy.view import Check, CheckState, ServerName, Traffic
 from tests.unit.lb.drain.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
 
 BOTH = WEB | {"svc.api": "81"}
+INSTANCES = {"svc.web": "80 82"}
 
 
 def use(balancer, name, payload):
@@ -159,3 +160,45 @@ def test_the_counters_have_only_responses_since_the_question_and_of_peers_withou
     balancer.decide()
     balancer.show("b", UP)
     assert balancer.ask("a", Question.USE).counters == {"web": Counters(10, 1, 15, 1)}
+
+
+@pytest.mark.parametrize(
+    ("holds", "is_peer"),
+    [
+        ([(Phase.WAITING, "web", Kind.DEPLOY)], True),
+        ([(Phase.CLAIMING, "web", Kind.DEPLOY)], True),
+        ([(Phase.RUNNING, "api", Kind.DEPLOY)], True),
+        ([(Phase.FAILED, "web", Kind.DEPLOY)], False),
+        ([(Phase.RUNNING, "web", Kind.DRAIN)], False),
+        ([(Phase.CHECKING, "web", Kind.DEPLOY), (Phase.WAITING, "web", Kind.DEPLOY)], False),
+    ],
+)
+def test_a_host_is_a_peer_in_a_soak_until_work_on_that_service_starts(holds, is_peer):
+    balancer = Balancer(2, {"b": BOTH})
+    for number, (phase, service, kind) in enumerate(holds):
+        balancer.hold("b", phase, f"x{number}", (service,), kind)
+    balancer.ask("a", Question.USE)
+    balancer.serve("b", 10, errors=1)
+    assert balancer.ask("a", Question.USE).counters == {
+        "web": Counters(0, 0, 10, 1) if is_peer else Counters()
+    }
+
+
+@pytest.mark.parametrize("server", ["a", "a:82"])
+def test_one_instance_that_is_down_makes_the_service_unhealthy_but_not_the_other_instance(server):
+    balancer = Balancer(2, {"a": INSTANCES})
+    balancer.show(server, DOWN)
+    targets = ("web", "web=80", "web=82")
+    is_unhealthy = [
+        balancer.ask("a", Question.USE, targets=(t,)).verdict is Verdict.UNHEALTHY for t in targets
+    ]
+    assert is_unhealthy == [True, server == "a", server == "a:82"]
+
+
+def test_the_counters_and_requests_of_all_instances_are_added_up():
+    balancer = Balancer(0, dict.fromkeys("ab", INSTANCES))
+    balancer.ask("a", Question.USE)
+    for server in ("a", "a:82", "b", "b:82"):
+        balancer.show(server, UP, requests=2, responses=10, errors=1)
+    report = balancer.ask("a", Question.USE)
+    assert (report.requests, report.counters) == (4, {"web": Counters(20, 2, 20, 2)})

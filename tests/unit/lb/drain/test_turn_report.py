@@ -14,6 +14,7 @@ from tests.unit.lb.drain.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
 
 YES, QUEUED, PENDING, CANCELLED = Verdict.YES, Verdict.QUEUED, Verdict.PENDING, Verdict.CANCELLED
 API = {"svc.api": "81"}
+INSTANCES = {"svc.web": "80 81 82"}
 V1, V2 = "x:v1", "x:v2"
 
 
@@ -52,8 +53,13 @@ def test_a_deploy_gets_its_turn_exactly_if_each_of_its_backends_has_room(others,
     assert balancer.turn(f"h{len(others)}", targets=services).verdict is (YES if has_room else QUEUED)
 
 
-def test_a_percentage_counts_only_the_hosts_of_that_backend():
-    balancer = Balancer(4, {f"api-{number}": API for number in range(4)})
+@pytest.mark.parametrize(
+    "hosts",
+    [{f"api-{number}": API for number in range(4)}, dict.fromkeys("abcd", INSTANCES)],
+    ids=["other backend", "instances"],
+)
+def test_a_percentage_counts_only_the_hosts_of_that_backend(hosts):
+    balancer = Balancer(4, hosts)
     balancer.hold("a", Phase.RUNNING)
     assert balancer.turn("b").reason == "behind a (web deploys 1 at a time)"
 
@@ -230,6 +236,16 @@ def test_a_release_that_has_used_up_the_limit_is_rejected_however_late():
     for name, hold_id, force in (("a", V2, False), ("b", V1, False), ("c", V2, True), ("d", "x", False)):
         assert lasting_turn(balancer, name, hold_id, force=force).verdict is YES
         balancer.hold(name, None, hold_id)
+
+
+@pytest.mark.parametrize("failed", ["api", "web"])
+def test_a_release_that_is_stopped_in_one_backend_is_rejected_only_for_deploys_that_include_it(failed):
+    balancer = Balancer(0, dict.fromkeys("abc", WEB | API))
+    balancer.hold("a", Phase.FAILED, "f:v2", (failed,))
+    for targets in (("api",), ("web",), ("api", "web")):
+        report = lasting_turn(balancer, "b", V2, targets=targets, known_failures=None)
+        assert report.verdict is (CANCELLED if failed in targets else YES)
+        balancer.hold("b", None, V2)
 
 
 def test_a_release_gets_only_the_part_of_the_limit_that_it_has_not_used_up():

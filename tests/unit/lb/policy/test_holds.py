@@ -106,3 +106,16 @@ def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its
 def test_release_of_a_backend_is_that_of_its_service():
     tags = WEB | {"svc.api": "81", "rel.web": "v2"}
     assert [release_of(backend, tags, PlanConfig()) for backend in ("web", "api")] == ["v2", ""]
+
+
+@pytest.mark.parametrize("phase", Phase)
+def test_a_service_is_not_taken_for_the_role_of_its_host_during_its_deploy(phase):
+    tags = held(phase, tags=BACKEND | {"svc.web": "81", "rel.web": "v2", "rel.@role": "v1"})
+    assert release_of("web", tags, PlanConfig()) == ("" if phase is Phase.FAILED else "v2")
+
+
+def test_a_deploy_of_the_role_does_not_stop_a_drained_service_of_the_same_host():
+    holds = [Hold("x", Kind.DEPLOY, Phase.RUNNING, 1, (Target("@role"),))]
+    holds.append(Hold("y", Kind.DRAIN, Phase.RUNNING, 2, (Target("web"),)))
+    decisions = decided(a=with_holds(BACKEND | {"svc.web": "81"}, holds), b=WEB).held(NOW)
+    assert (names(decisions.servers), names(decisions.stopping)) == ({("a", 81)}, set())
