@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from lb.file_watch import stamps_of
+from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync import certificate_files
 from lb.haproxy.sync.applier import ConfigApplier
 from tests.integration.lb.log_events import messages, reasons
@@ -88,6 +89,29 @@ async def test_renewal_in_a_user_managed_file_is_served(site: HAProxySite, optio
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
         await serves(site, install(issue(NAME)))
+
+
+async def test_changed_sni_filters_in_a_crt_list_take_effect(site: HAProxySite) -> None:
+    first, second, crt_list = (site.directory / name for name in ("a.pem", "b.pem", "list"))
+    old, new = issue(NAME), issue(NAME)
+    first.write_bytes(old.combined)
+    second.write_bytes(new.combined)
+    crt_list.write_text(f"{first} {NAME}\n{second} other.example.com\n")
+    content = with_tls(site, f"crt-list {crt_list}")
+    async with site.running(content), applied(site, content):
+        assert await served(site) == old.der
+        crt_list.write_text(f"{first} other.example.com\n{second} {NAME}\n")
+        await serves(site, new)
+
+
+async def test_rejected_configuration_is_retried_when_its_missing_certificate_appears(site) -> None:
+    present, missing, new = site.directory / "a.pem", site.directory / "b.pem", issue(NAME)
+    present.write_bytes(issue(NAME).combined)
+    async with site.running(with_tls(site, f"crt {present}")), applying(site) as applier:
+        applier.want(desired(renew_digest(with_tls(site, f"crt {missing}")), "another certificate"))
+        await eventually_async(lambda: applier.rejected)
+        missing.write_bytes(new.combined)
+        await serves(site, new)  # the backoff alone would take five minutes
 
 
 async def test_bad_files_change_nothing_and_are_reported_once(site: HAProxySite, caplog) -> None:

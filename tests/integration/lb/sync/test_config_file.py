@@ -137,6 +137,13 @@ def test_present_file_above_the_limit_is_reported(target: Path) -> None:
         opened(target).swap(NEW)
 
 
+def test_edit_that_is_made_again_is_not_backed_up_again(target: Path) -> None:
+    file = opened(target)
+    backups = [file.back_up(content, "edited") for content in (OLD, NEW, NEW, NEW)]
+    assert backups[1] == backups[2] == backups[3]
+    assert [path.read_bytes() for path in sorted(target.parent.glob("*.edited-*"))] == [OLD, NEW]
+
+
 def test_last_known_good_survives_swaps_until_it_is_replaced(target: Path) -> None:
     file = opened(target)
     assert file.read_good() is None

@@ -77,6 +77,28 @@ async def test_a_client_with_the_cookie_of_a_held_server_gets_another_server(sit
         assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
 
 
+async def test_a_held_server_that_leaves_the_plan_gets_no_sticky_clients_before_it_is_deleted(site):
+    async with held_site(site, STICKY) as held:
+        await held.hold()
+        await held.balancer.apply(plan_members([], PlanConfig()).plan)
+        await held.hold(is_held=False)
+        assert await held.has(Traffic.MAINTENANCE)
+
+
+async def test_a_hold_survives_a_restart_of_gossip_lb_until_its_member_is_known(site):
+    async with held_site(site, STICKY) as held:
+        await held.hold()
+        restarted = sync_target(site).admin_states
+        await restarted.reconcile()
+        assert await held.has(Traffic.MAINTENANCE)
+        restarted.disable((), (), undecided=[A])
+        await restarted.reconcile()
+        assert await held.has(Traffic.MAINTENANCE)
+        restarted.disable((), (), undecided=())
+        await restarted.reconcile()
+        await eventually_async(partial(held.has, Traffic.ACTIVE))
+
+
 async def test_a_server_is_down_after_its_hold_until_a_new_check_passes(site):
     # One successful check makes the server UP, so the checks get no response until the gate opens.
     gate = Gate(is_open=True)

@@ -29,7 +29,8 @@ from tests.integration.lb.log_events import logged, messages
 from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.integration.lb.sync.runtime_update_harness import names
-from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
+from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -91,9 +92,10 @@ async def rounds_of(
     *,
     is_user_managed: bool = False,
     is_confirmed: bool = True,
+    port: int = 1,
 ) -> AsyncIterator[Rounds]:
-    """Run HAProxy with the server "a". With `is_confirmed`, a first round has seen that."""
-    content = site.content({"a": 1})
+    """Run HAProxy with the server "a" at `port`. With `is_confirmed`, a first round has seen that."""
+    content = site.content({"a": port})
     with closing(ConfigFile(site.config, validator)) as file:
         async with site.running(content):
             file.open()
@@ -424,6 +426,45 @@ async def test_freeze_survives_a_restart_and_lets_only_a_rollback_through(site: 
         applier.restore_freeze()
         await rounds.run()
         await rounds.assert_in_effect(newer)
+
+
+async def test_ending_a_freeze_cancels_a_rollback_that_has_not_been_applied(site: HAProxySite) -> None:
+    earlier, newer = site.content({"z": 9}), site.content({"a": 1, "b": 2})
+    async with rounds_of(site) as rounds:
+        await rounds.applier.begin_freeze("a rollback", roll_back_to=desired(earlier, "rollback"))
+        await rounds.applier.end_freeze()
+        await rounds.apply(newer)
+        await rounds.assert_in_effect(newer)
+
+
+async def test_rollback_gives_traffic_to_a_server_that_has_left_the_plan(site: HAProxySite) -> None:
+    earlier = site.content({"z": 9})
+    async with rounds_of(site) as rounds:
+        rounds.target.admin_states.note_plan(before=[ServerName("web", "z")], after=[ServerName("web", "a")])
+        await rounds.applier.begin_freeze("a rollback", roll_back_to=desired(earlier, "rollback"))
+        await rounds.run()
+        assert (await names(site), await drained(site)) == ({"z"}, [])
+
+
+async def test_server_that_awaited_deletion_stays_if_a_reload_brings_it_back(site: HAProxySite) -> None:
+    gate = Gate()
+    async with (
+        web_servers("a", gate=gate) as ports,
+        rounds_of(site, port=ports["a"]) as rounds,
+        await trio.open_tcp_stream(HOST, site.port) as stream,
+    ):
+        await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
+        await eventually_async(lambda: gate.requests)
+        await rounds.apply(site.content({"b": 2}))
+        assert (await names(site), await drained(site)) == ({"a", "b"}, ["a"])
+        returned = site.content({**ports, "b": 2})
+        site.config.write_bytes(returned)
+        await rounds.target.reload(parse_config(returned))
+        gate.open()
+        # The worker monitor may take these steps before the round has ended.
+        await rounds.target.admin_states.reconcile()
+        await rounds.target.admin_states.delete_removed()
+        assert (await names(site), await drained(site)) == ({"a", "b"}, [])
 
 
 async def test_failed_render_or_edit_is_a_problem_until_it_is_corrected_and_changes_nothing(site) -> None:

@@ -31,6 +31,18 @@ def test_listen_takes_bind_options():
     assert ":8443%[pathq] code 308" in list(https.rules())[-1]
 
 
+@pytest.mark.parametrize(
+    ("settings", "port"),
+    [
+        ({"listen": (":443", ":8443")}, ""),
+        ({"listen": (":8443", ":443")}, ":8443"),
+        ({"listen": (":8443",), "redirect_port": 443}, ""),
+    ],
+)
+def test_redirect_goes_to_the_first_listener_unless_a_port_is_set(settings, port):
+    assert f"]{port}%[pathq] code 308" in rules(**settings)[-1]
+
+
 def test_default_is_a_redirect_without_hsts():
     assert [rule.split()[:2] for rule in rules()] == [
         ["acl", "has_certificate"],

@@ -176,6 +176,12 @@ def test_a_server_with_other_options_stays_as_it_is_until_the_reload():
     )
 
 
+def test_a_renamed_backend_keeps_its_servers_until_the_reload():
+    running = file("a 10.0.0.1:80")
+    wanted = running.replace(b"backend web", b"backend shop")
+    assert configured_servers(with_servers_of(wanted, running)) == configured_servers(running)
+
+
 def test_only_managed_servers_change_in_a_user_managed_file():
     base = ORDINARY.replace("    balance", "    server mine 10.0.0.77:80\n    balance")
     running, wanted = (rendered(text, *names) for text, names in ((base, "a"), (base + EDITED, "bc")))
