@@ -20,7 +20,7 @@ help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
 
 demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most)
-	@$(UNPACK) haproxy
+	@$(UNPACK) haproxy serf
 	$(BIN)/gossip-lb demo
 
 quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python

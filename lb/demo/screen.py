@@ -25,7 +25,7 @@ The demo takes about 20 s and removes everything that it starts. Press Ctrl-C to
 """
 NEXT_STEP = """
 Next: run 'gossip-lb demo --keep' to explore the running cluster,
-or follow the quick start in README.md to set up your own hosts."""
+or follow docs/tutorial.md to set up your own hosts."""
 _STYLES = {"alive": "green", "leaving": "yellow", "left": "bright_black", "failed": "bold red"}
 
 
