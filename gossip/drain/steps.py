@@ -177,25 +177,29 @@ class Steps:
         return view
 
     async def drain(self, hold: Hold, timeout: float) -> Hold | None:  # noqa: ASYNC109 - no event loop
-        """Publish `hold` as draining, and wait until the targets have no requests, for `timeout` at most.
+        """Publish `hold` as draining, and wait until the targets have no requests.
+
+        `timeout` limits the wait for a server that cannot be spared. Requests get the whole drain timeout.
 
         Returns:
             The hold for the next phase, or None if the host should let other hosts go first.
         """
         self.enter("drain", f"taking {hold.services} out of rotation")
-        deadline, needed_since = self.host.now() + timeout, None
+        began, needed_since = self.host.now(), None
         await self.own.advance(hold.in_phase(Phase.DRAINING))
         poll = self.poll(Question.DRAIN, hold.targets)
         while True:
             view = await self.ask_to_start(poll)
             self.log_reports(poll, "drained")
-            if not poll.pending or self.host.now() >= deadline:
-                break
             needed = poll.having(Verdict.NEEDED)
+            limit = timeout if needed else self.options.drain_timeout
+            if not poll.pending or self.host.now() >= began + limit:
+                break
             needed_since = (needed_since or self.host.now()) if needed else None
             is_overdue = needed_since is not None and needed_since + YIELD_AFTER <= self.host.now()
             if is_overdue and self._blocks_others(hold, poll):
                 return None
+        timeout = self.options.drain_timeout
         self._require_drained(poll, timeout)
         for name, report in poll.having(Verdict.BUSY).items():
             self.warn(f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer")

@@ -26,7 +26,7 @@ def check_certificates(config: LbConfig, files: "HttpsFiles") -> Iterator[CheckR
         yield CheckResult(what, notes=notes, is_warning=True)
     for problem in (*found.problems, *filter(None, [files.account_warning])):
         yield CheckResult(one_line(problem), is_warning=True)
-    hosts = sorted({route.partition("/")[0] for route in config.routes} - {ALL})
+    hosts = sorted({route.partition("/")[0] for route in config.routes} - {"", ALL})
     if found.certificates and (missing := [host for host in hosts if not found.covers(host)]):
         yield CheckResult(f"no certificate covers {', '.join(missing)}", is_warning=True)
     if thumbprint := files.current.thumbprint:

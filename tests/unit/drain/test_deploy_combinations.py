@@ -133,6 +133,18 @@ def test_all_attempts_of_a_host_that_cannot_be_spared_share_one_drain_timeout(ho
     assert (host.events.count("draining"), host.tags) == (4, WEB | API)
 
 
+def test_requests_get_the_whole_drain_timeout_after_the_host_has_let_others_go_first(host):
+    timeout = 3.5 * YIELD_AFTER
+
+    def report(_balancer):
+        is_spared = host.events.count("draining") == 4
+        return Report(Verdict.BUSY, requests=3) if is_spared else Report(Verdict.NEEDED, waiting=1)
+
+    host.reports[Question.DRAIN] = report
+    host.run(drain_timeout=timeout)
+    assert any(f"3 requests still open after {timeout:.0f} s" in line for line in host.lines), host.lines
+
+
 @pytest.fixture
 def signal_handlers():
     """Handle signals as the command does. The test run may have been started with some of them ignored."""
