@@ -134,14 +134,14 @@ async def test_renamed_agent_neither_contacts_its_old_name_nor_accuses_itself(pa
     async with running("b", "127.1.40.28") as b:
         port = where(b).port
         here = Address("127.1.40.29", port)
-        # One that stays away: b may have been found before the log says how many are looked for.
         begins(path, f"alive: old {here}\nalive: away 127.1.40.30:{port}\n".encode())
         # The others have not noticed yet that nobody bears the old name.
         b.driver.apply(lambda node, now: node.receive_packet([encode(announced("old", here))], here, now))
-        own = settings(path, bind=str(here), retry_join=(str(where(b)),))
-        async with running("new", str(here.host), **own) as a:
-            await eventually(lambda: a.driver.misdirected, "a ping of the old name")
+        async with running("new", str(here.host), **settings(path, bind=str(here))) as a:
+            # This comes before the join, which announces the old name again.
             await eventually(lambda: "not-alive: old" in logged(path), "the old name gone from the file")
+            await join(a, b)
+            await eventually(lambda: a.driver.misdirected, "a ping of the old name")
     assert "violated the protocol" not in caplog.text
     (rejoining,) = (each for each in caplog.records if each.msg.startswith("rejoining"))
     assert rejoining.members == 1
