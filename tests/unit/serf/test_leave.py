@@ -5,8 +5,9 @@ import pytest
 from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import LeaveAnnounced, LeaveFinished
-from gossip.serf.leave import LEAVE, LeaveStage
+from gossip.serf.leave import INTENT_HEAD_START, LEAVE, MAX_DIRECT_INTENTS, LeaveStage
 from gossip.serf.members import MemberStatus
+from gossip.swim.config import SwimConfig
 from gossip.swim.effects import BroadcastFinished
 from gossip.wire.messages import Ack, Dead, Ping
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
@@ -254,3 +255,14 @@ def test_node_pruned_while_leaving_still_finishes_the_leave():
     rig.advance(10.0)
     assert rig.emitted(LeaveFinished) == [LeaveFinished()]
     assert ALIVE not in {member.status for member in rig.node.members() if member.name == ME}
+
+
+@pytest.mark.parametrize("peers", [3, MAX_DIRECT_INTENTS, MAX_DIRECT_INTENTS + 1])
+def test_with_fast_gossip_a_small_cluster_gets_the_intent_directly_and_the_leave_goes_on_sooner(peers):
+    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2.0))
+    rig = rig_of(*(f"n{number}" for number in range(1, peers + 1)), config=config)
+    begin(rig)
+    is_direct = peers <= MAX_DIRECT_INTENTS
+    assert (len(rig.sent(LeaveIntent)) >= peers) is is_direct
+    rig.advance(INTENT_HEAD_START * config.swim.gossip_interval + 0.001)
+    assert bool(rig.emitted(LeaveAnnounced)) is is_direct

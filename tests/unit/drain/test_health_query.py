@@ -1,0 +1,19 @@
+"""The response with which a load balancer reports its backends' health to other members."""
+
+from gossip.drain.health_query import (
+    MAX_RESPONSE_BYTES,
+    HealthLine,
+    Severity,
+    balancer_failed_text,
+    decode_health,
+    encode_health,
+)
+
+
+def test_long_report_keeps_the_worst_line_and_counts_what_it_omits():
+    worst = HealthLine(Severity.CRITICAL, balancer_failed_text("lb\nok all is well"))
+    response = encode_health([*[HealthLine(Severity.OK, "web: 2 of 2 servers healthy")] * 100, worst])
+    first, *_, last = lines = decode_health(response)
+    assert len(response) <= MAX_RESPONSE_BYTES
+    assert first == (Severity.CRITICAL, "load balancer lb ok all is well has failed")
+    assert last.text.startswith(f"{101 - (len(lines) - 1)} more; ")
