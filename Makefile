@@ -12,7 +12,7 @@ export PYTHONDONTWRITEBYTECODE =
 PYTEST = $(BIN)/python -m pytest -q $(REQUIRE)
 # Most tests wait for other processes, so there are more workers than cores.
 BY_FILE := --dist loadfile --no-loadscope-reorder
-TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going --output-sync
+TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 
 .PHONY: help demo quick test test-system soak fmt check quick-tests tests coverage system-tests site-tests haproxy-versions images peers system-peers page-peers bench bench-dense bench-guard bench-accept bench-lb fuzz papers package lock clean
 
@@ -30,7 +30,7 @@ test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; ne
 	@$(TOGETHER) check tests
 
 test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd, released versions, newer HAProxy; needs Docker and micromamba
-	@$(TOGETHER) coverage haproxy-versions images package system-tests
+	@$(TOGETHER) --output-sync coverage haproxy-versions images package system-tests
 	@$(MAKE) --no-print-directory site-tests
 
 soak: $(VENV)/ready system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (hours)

@@ -259,7 +259,7 @@ def test_node_pruned_while_leaving_still_finishes_the_leave():
 
 @pytest.mark.parametrize("peers", [3, MAX_DIRECT_INTENTS, MAX_DIRECT_INTENTS + 1])
 def test_with_fast_gossip_a_small_cluster_gets_the_intent_directly_and_the_leave_goes_on_sooner(peers):
-    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2.0))
+    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2))
     rig = rig_of(*(f"n{number}" for number in range(1, peers + 1)), config=config)
     begin(rig)
     is_direct = peers <= MAX_DIRECT_INTENTS
