@@ -50,8 +50,11 @@ check: $(VENV)/ready  ## style, types and layers
 quick-tests: $(VENV)/ready
 	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 -m 'not (system or soak or haproxy or serf)' tests/unit
 
+# These have no test of this level, and take seconds to import.
+ONLY_SYSTEM := tests/e2e/containers tests/e2e/dashboard tests/e2e/https tests/fuzz tests/project/deploy/test_manifests.py
+
 tests: $(VENV)/compiled peers
-	$(PYTEST) $(BY_FILE) -n 6 --isolate -m 'not (system or soak)'
+	$(PYTEST) $(BY_FILE) -n 6 --isolate -m 'not (system or soak)' $(ONLY_SYSTEM:%=--ignore %)
 
 # Without this step, each worker would compile the same modules, which takes longer than importing them.
 $(VENV)/compiled: $(VENV)/ready

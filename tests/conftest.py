@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import tempfile
@@ -50,6 +51,17 @@ def pytest_configure(config: pytest.Config) -> None:
     _restore_signals()
     for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_"))]:
         del os.environ[name]  # the user's own settings would reach the programs under test
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Keep the garbage collector away from the ten thousand tests, which it would scan again and again."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -16,6 +16,8 @@ from gossip.agent.config.sources import load_config
 from lb.config_loader import load_lb_config
 from tests.support.paths import ROOT
 
+pytestmark = pytest.mark.system
+
 DEPLOY = ROOT / "deploy"
 KUSTOMIZATION = DEPLOY / "kubernetes" / "kustomization.yaml"
 KUBERNETES = sorted(set((DEPLOY / "kubernetes").glob("*.yaml")) - {KUSTOMIZATION})
