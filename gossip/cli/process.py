@@ -22,9 +22,18 @@ def run_in_process(run: Callable[[], int]) -> int:
             # In a non-UTF-8 locale, printing a member's name must not raise an exception.
             stream.reconfigure(errors="backslashreplace")
     code = run()
+    _discard_unwritable_errors()
     # Skip the garbage collections at exit. They take an eighth of a short command's run time.
     gc.freeze()
     return code
+
+
+def _discard_unwritable_errors() -> None:
+    """Drop what standard error could not write. Python would otherwise replace the exit code with 120."""
+    try:
+        sys.stderr.flush()
+    except OSError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
 
 
 def run_on_linux(program: str, run: Callable[[], int]) -> int:

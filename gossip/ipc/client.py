@@ -354,13 +354,22 @@ def _connect(address: AgentAddress, timeout: float) -> socket.socket:
         if _is_ipv4(address.host):
             # Skip name resolution. It imports the IDNA codec, which takes 5% of a short command's run time.
             return _connect_socket(socket.AF_INET, (address.host, address.port), timeout)
-        return socket.create_connection((address.host or "localhost", address.port), timeout)
+        return _connect_by_name(address.host or "localhost", address.port, timeout)
     except TimeoutError:
         raise AgentUnreachableError(
             f"cannot reach an agent at {address}: no answer in {timeout:g} s"
         ) from None
     except (OSError, UnicodeError) as error:
         raise AgentUnreachableError(f"cannot reach an agent at {address}: {_reason(error)}") from None
+
+
+def _connect_by_name(host: str, port: int, timeout: float) -> socket.socket:
+    """Try each address of `host`. A refusal says more than the error of an address family that is missing."""
+    try:
+        return socket.create_connection((host, port), timeout, all_errors=True)
+    except ExceptionGroup as group:
+        refusals = [error for error in group.exceptions if isinstance(error, ConnectionRefusedError)]
+        raise (refusals or group.exceptions)[-1] from None
 
 
 def _connect_socket(family: socket.AddressFamily, to: str | tuple[str, int], timeout: float) -> socket.socket:

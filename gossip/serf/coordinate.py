@@ -17,6 +17,7 @@ arithmetic follows Serf's, so that both implementations compute the same values.
 
 from __future__ import annotations
 
+from functools import reduce
 from math import sqrt
 from operator import add, sub
 from typing import TYPE_CHECKING
@@ -116,7 +117,8 @@ class CoordinateClient:
         """
         distance = _length(_difference(mine, other)) + (mine.height + other.height)
         self._adjustments = [*self._adjustments, rtt - distance][-_ADJUSTMENT_WINDOW:]
-        adjustment = sum(self._adjustments) / (2.0 * _ADJUSTMENT_WINDOW)
+        # Since Python 3.12, sum() rounds differently, so a recording would not replay on another version.
+        adjustment = reduce(add, self._adjustments) / (2.0 * _ADJUSTMENT_WINDOW)
         return Coordinate(mine.vec, mine.error, adjustment, mine.height)
 
     def _apply_gravity(self, mine: Coordinate) -> Coordinate:

@@ -166,7 +166,7 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
 @documented(
     "gossip undrain --service shop",
     exit_codes={
-        0: "This host no longer drains the services. The last line says if 'gossip-lb drain' still does.",
+        0: "The drains have ended, except for those that the last line names.",
         124: "A service is not ready, or a load balancer did not confirm a new health check.",
     },
 )
