@@ -49,7 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--isolate"):
         enter_private_network()
     _restore_signals()
-    for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_"))]:
+    for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_", "PYTHONUNBUFFERED"))]:
         del os.environ[name]  # the user's own settings would reach the programs under test
 
 

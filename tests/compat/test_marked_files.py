@@ -3,10 +3,13 @@
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.compat.versions import program_of
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 
+@pytest.mark.needs("history")
 def test_old_release_does_not_mistake_a_user_managed_config_for_a_generated_one(tmp_path: Path) -> None:
     config = tmp_path / "haproxy.cfg"
     config.write_text(rendered(ORDINARY, "web-1"))

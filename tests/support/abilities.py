@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from functools import cache
+from tempfile import gettempdir
 
 import pytest
 
@@ -41,6 +42,14 @@ def _has_net_admin() -> bool:
     return True
 
 
+def _has_local_disk() -> bool:
+    """FUSE and network file systems differ in change events, link counts and the length of names."""
+    kind = subprocess.run(
+        ["stat", "-f", "-c", "%T", gettempdir()], capture_output=True, text=True, check=False
+    )
+    return not kind.stdout.startswith(("fuse", "nfs", "smb", "cifs", "v9fs"))
+
+
 def _has_docker() -> bool:
     from tests.e2e.containers.engine import missing
 
@@ -49,6 +58,7 @@ def _has_docker() -> bool:
 
 ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
     "ipv6": (_has_ipv6, "an IPv6 loopback address"),
+    "local_disk": (_has_local_disk, "a temporary directory that is not on FUSE or a network file system"),
     "root": (lambda: os.geteuid() == 0, "root"),
     "net_admin": (_has_net_admin, "CAP_NET_ADMIN"),
     "netns": (
@@ -67,7 +77,7 @@ ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
 }
 """The probe and the description of each ability. Any other need is the name of a program."""
 
-KERNEL_ABILITIES = frozenset({"ipv6", "root", "net_admin", "netns", "other_user"})
+KERNEL_ABILITIES = frozenset({"ipv6", "local_disk", "root", "net_admin", "netns", "other_user"})
 """The needs that no installation can meet. Their tests are skipped even with ``--require-programs``."""
 
 

@@ -203,7 +203,9 @@ def test_invalid_input_file_is_rejected(name, words, file, files, refused):
         ("a directory", "is a directory"),
         ("missing/x", "missing' does not exist"),
         ("junk/x", "junk' does not exist"),
-        ("x" * 300, "cannot be written: File name too long"),
+        pytest.param(
+            "x" * 300, "cannot be written: File name too long", marks=pytest.mark.needs("local_disk")
+        ),
         ("", "is a directory"),
     ],
 )

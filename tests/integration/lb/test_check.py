@@ -17,6 +17,7 @@ from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.integration.lb.run_harness import balancing
+from tests.support.abilities import missing
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
@@ -172,7 +173,7 @@ def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.Captu
         code, lines = check(site, capsys)
     assert (code, failures(lines)) == (0, [])
     assert f"ok    haproxy reads {site.config}" in lines
-    assert "hung host" not in "".join(lines)
+    assert ("give it CAP_NET_ADMIN" in "".join(lines)) == bool(missing("net_admin"))
 
 
 @pytest.mark.needs("netns", "net_admin")

@@ -45,6 +45,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.needs("local_disk")
 @pytest.mark.parametrize("change", CHANGES)
 async def test_change_ends_one_wait(top, change, autojump_clock):
     path, act = CHANGES[change]
@@ -55,6 +56,7 @@ async def test_change_ends_one_wait(top, change, autojump_clock):
         assert await seconds_waited(watch) == pytest.approx(SAFETY_INTERVAL)
 
 
+@pytest.mark.needs("local_disk")
 async def test_other_files_do_not_end_the_wait(top, autojump_clock):
     with FileWatch() as watch:
         watch.follow([top / "v2"])

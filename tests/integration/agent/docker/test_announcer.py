@@ -43,6 +43,7 @@ async def test_a_remote_docker_host_is_a_configuration_error(monkeypatch):
     assert caught.group_contains(ConfigError, match="DOCKER_HOST: 'tcp://10.0.0.1:2375'")
 
 
+@pytest.mark.needs("local_disk")
 async def test_the_agent_exits_if_its_socket_is_a_stale_mount(tmp_path, monkeypatch):
     monkeypatch.setattr(watcher, "STALE_SOCKET_TIMEOUT", 0.0)
     path = tmp_path / "docker.sock"

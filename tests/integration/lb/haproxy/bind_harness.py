@@ -12,8 +12,8 @@ def listening(pid: int) -> set[tuple[str, int]]:
         with suppress(FileNotFoundError):  # a process that is still starting may close a descriptor
             links.append(str(entry.readlink()))
     found = set()
-    for table in ("tcp", "tcp6"):
-        for line in Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]:
+    for table in Path(f"/proc/{pid}/net").glob("tcp*"):  # a kernel without IPv6 has no tcp6
+        for line in table.read_text().splitlines()[1:]:
             words = line.split()
             if words[3] == "0A" and f"socket:[{words[9]}]" in links:
                 host, port = words[1].split(":")

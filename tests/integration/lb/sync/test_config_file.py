@@ -234,6 +234,7 @@ def test_open_rejects_an_unusable_target(
         ConfigFile(directory / "haproxy.cfg", ACCEPT).open()
 
 
+@pytest.mark.needs("local_disk")
 def test_open_rejects_an_invalid_file_name(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="file name too long"):
         ConfigFile(tmp_path / ("x" * 300), ACCEPT).open()

@@ -51,6 +51,7 @@ async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
     assert await waiting_requests(scene) >= before + more
 
 
+@pytest.mark.needs("net_admin")
 async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
