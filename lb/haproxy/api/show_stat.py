@@ -151,7 +151,7 @@ def _interpret(
     code = check_status.removeprefix(_IN_PROGRESS)
     state = _CHECK_STATES.get(code, CheckState.FAILED)
     # "No route to host" also has the status L4CON, but does not prove that the process is gone.
-    if code == "L4CON" and "refused" in description:
+    if code == "L4CON" and "refused" in description.lower():  # HAProxy 3.4 writes ECONNREFUSED
         state = CheckState.REFUSED
     check = Check(
         state,

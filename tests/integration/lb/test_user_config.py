@@ -24,7 +24,7 @@ from tests.integration.lb.sync.applier_harness import drained
 from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import accepts_connections, eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -269,9 +269,8 @@ async def test_haproxy_starts_with_the_last_good_copy_and_the_invalid_file_stays
         async with balancing(site, **FLAGS):
 
             async def serves() -> bool:
-                return "200 OK" in await get(site)
+                return accepts_connections(HOST, site.port) and "200 OK" in await get(site)
 
-            await eventually_async(scene.haproxy.processes)
             await eventually_async(serves)
             await eventually_async(lambda: site.config.read_bytes() == broken)
     [copy] = site.directory.glob("haproxy.cfg.invalid-*")

@@ -25,6 +25,7 @@ from tests.unit.lb.view.views import A, row, servers
         (row("NOLB", "L7OKC"), Traffic.DRAINED, Health.EXCLUDED),
         (row("MAINT", "L4OK"), Traffic.MAINTENANCE, Health.DOWN),
         (row("DOWN", "L4CON", last_chk="Connection refused"), Traffic.DOWN, Health.REFUSED),
+        (row("DOWN", "L4CON", last_chk="ECONNREFUSED returned by OS"), Traffic.DOWN, Health.REFUSED),
         (row("DOWN", "L4CON", last_chk="No route to host"), Traffic.DOWN, Health.DOWN),
         (row("DOWN", "L4TOUT"), Traffic.DOWN, Health.DOWN),
     ],
