@@ -54,10 +54,10 @@ purge_settings() {
 }
 
 # Deletes the .lb.* files in a directory, except those that its haproxy.cfg names, directly or in a crt-list.
-# HAProxy would not start without those.
+# HAProxy would not start without those. It starts without .lb.state, which would bring back old drains.
 purge_unnamed_files() {
     own_path="$1/\.lb\.[A-Za-z0-9._/-]*"
-    named=$(grep -os "$own_path" "$1/haproxy.cfg" || true)
+    named=$(grep -os "$own_path" "$1/haproxy.cfg" | grep -v '/\.lb\.state$' || true)
     listed=$(echo "$named" | grep '/\.lb\.crt-lists/' | xargs -r grep -ohs "$own_path" || true)
     find "$1"/.lb.* ! -type d 2>/dev/null | grep -vxF -e "$named" -e "$listed" | xargs -r -d '\n' rm -f
     find "$1"/.lb.* -type d -empty -delete 2>/dev/null || true

@@ -25,8 +25,9 @@ def test_purge_keeps_only_what_haproxy_cfg_names(tmp_path, uses_https):
     for _ in range(2):
         (source / "a.pem").write_bytes(issue("a.example").combined)
         files = HttpsFiles(HttpsSettings(certificates=str(source)), directory)
-    for name in (".lb.good", ".lb.history/changes", "haproxy.cfg"):
-        (directory / name).write_text(f"bind {files.current.binds[0] if uses_https else ':80'}\n")
+    bind = files.current.binds[0] if uses_https else ":80"
+    for name in (".lb.good", ".lb.state", ".lb.history/changes", "haproxy.cfg"):
+        (directory / name).write_text(f"server-state-file {directory}/.lb.state\nbind {bind}\n")
     needed = [Path(files.current.crt_list), files.certificates.certificates[0].path] if uses_https else []
     assert purge(directory) == {directory / "haproxy.cfg", *needed, *(path.parent for path in needed)}
 
