@@ -164,8 +164,14 @@ class Load:
     """Sends requests from a thread while its `with` block runs. The block ends when all have finished."""
 
     def __init__(
-        self, balancers: Sequence[str], traffic: Sequence[Traffic], timeout: float = TIMEOUT
+        self,
+        balancers: Sequence[str],
+        traffic: Sequence[Traffic],
+        timeout: float = TIMEOUT,
+        max_in_flight: float = inf,
     ) -> None:
+        """`max_in_flight` lowers the rate on a machine that is too slow, where requests would time out."""
+        self._max_in_flight = max_in_flight
         self.exchanges: list[Exchange] = []
         self.random = Random(1)
         self._balancers, self._traffic, self._timeout = balancers, traffic, timeout
@@ -258,7 +264,8 @@ class Load:
     async def _repeat(self, traffic: Traffic) -> None:
         due = trio.current_time()
         while not self._stopped.is_set():
-            self._requests.start_soon(self._exchange, traffic.send, Exchange(traffic.kind))
+            if len(self._requests.child_tasks) - len(self._traffic) < self._max_in_flight:
+                self._requests.start_soon(self._exchange, traffic.send, Exchange(traffic.kind))
             # A stalled machine lowers the rate. It does not cause a burst afterwards.
             due = max(due + 1 / traffic.rate, trio.current_time())
             with trio.move_on_at(due):

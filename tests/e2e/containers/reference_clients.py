@@ -40,11 +40,12 @@ class Browser:
             with connection.getresponse() as response:
                 return response.status, response.read().decode().strip()
 
-    def load(self, *, tls: bool = True) -> Load:
+    def load(self, *, tls: bool = True, max_in_flight: int = 10) -> Load:
         """Return a load of `RATE` requests per second to the shop. Half of them reuse connections."""
         options = {"port": 443, "tls": self._context} if tls else {"port": 80}
         kinds = {"new": Http(**options), "reused": Http(keep_alive=True, **options)}
-        return Load([self.address], [Traffic(kind, RATE / 2, send) for kind, send in kinds.items()], TIMEOUT)
+        traffic = [Traffic(kind, RATE / 2, send) for kind, send in kinds.items()]
+        return Load([self.address], traffic, TIMEOUT, max_in_flight)
 
     def own_address(self) -> str:
         """Return the address from which this browser connects."""

@@ -118,7 +118,7 @@ def wait_for_keepalived(balancers: list[Host]) -> None:
 
 def measure_failure(site: ReferenceSite, address: str, fail: Callable[[], object]) -> str:
     """Call `fail` under load, wait until requests succeed again, and describe what the clients saw."""
-    with site.browser(address).load() as load:
+    with site.browser(address).load(max_in_flight=3 * RATE) as load:
         load.wait_for(RATE)
         fail()
         eventually(
