@@ -27,6 +27,8 @@ HTTP_PORT, HTTPS_PORT = 8080, 8443
 HOST_NAME = "shop.example.com"
 TIMEOUT = 40.0
 """Seconds after which a client gives up. This is longer than any timeout of the load balancer."""
+MAX_CATCH_UP = 0.5
+"""Seconds of requests that are sent at once after a stall of the machine. Older requests are left out."""
 CHUNK = 65_536
 USERS = 50
 PERMANENT_USERS = 10
@@ -264,10 +266,12 @@ class Load:
     async def _repeat(self, traffic: Traffic) -> None:
         due = trio.current_time()
         while not self._stopped.is_set():
-            if len(self._requests.child_tasks) - len(self._traffic) < self._max_in_flight:
-                self._requests.start_soon(self._exchange, traffic.send, Exchange(traffic.kind))
-            # A stalled machine lowers the rate. It does not cause a burst afterwards.
-            due = max(due + 1 / traffic.rate, trio.current_time())
+            now = trio.current_time()
+            due = max(due, now - MAX_CATCH_UP)
+            while due <= now:  # more than once if a busy machine has delayed this loop
+                due += 1 / traffic.rate
+                if len(self._requests.child_tasks) - len(self._traffic) < self._max_in_flight:
+                    self._requests.start_soon(self._exchange, traffic.send, Exchange(traffic.kind))
             with trio.move_on_at(due):
                 await self._stopped.wait()
 
