@@ -98,13 +98,13 @@ def shared_fleet(tmp_path_factory):
 
 
 @pytest.fixture
-def fleet(shared_fleet, request, show):
+def fleet(shared_fleet, show):
     site = shared_fleet.site
     site.wait_until_idle()
     with site.load() as load:
         yield shared_fleet
     changed = [host for host in site.hosts if host.release != OLD]
-    show(f"{request.node.name}: {len(changed)} of {HOSTS} hosts have the new release; {load}")
+    show(f"{len(changed)} of {HOSTS} hosts have the new release; {load}")
     for host in site.hosts:
         host.pause.unlink(missing_ok=True)
     assert not changed or shared_fleet.pssh(OLD, hosts=changed).wait(ROLLOUT_TIMEOUT) == 0

@@ -103,7 +103,7 @@ async def until_status(status: int, *request, **options) -> None:
     async def has_status() -> bool:
         try:
             return (await get(*request, **options)).status == status
-        except ConnectionRefusedError:  # HAProxy has not started, or has not been reloaded yet
+        except ConnectionError:  # HAProxy does not listen yet, or a TCP service has no server in rotation yet
             return False
 
     await eventually_async(has_status)
