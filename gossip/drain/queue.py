@@ -4,13 +4,13 @@ The load balancers decide the order among hosts, and what is cancelled. The depl
 time, in the order of their start, and a later deploy of another release replaces those that still wait.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
 from gossip.drain.balancers import Poll
 from gossip.drain.hold_query import MAX_KNOWN_FAILURES, Question, Verdict
-from gossip.drain.holds import Hold, Phase, holds_in
+from gossip.drain.holds import Hold, Phase, Target, holds_in
 from gossip.drain.host import PRESENT, ClusterView
 from gossip.drain.outcome import Result, RolloutError
 from gossip.drain.steps import Steps, reasons
@@ -31,6 +31,7 @@ class Queue:
         self._deadline = steps.host.now() + steps.options.turn_timeout
         self._since = hold.since
         self._earlier = {hold.id for hold in holds_in(view.me.tags)}
+        self._failed_earlier = {hold.id for hold in holds_in(view.me.tags) if hold.phase is Phase.FAILED}
         failed = [
             hold.id
             for member in view.others
@@ -41,12 +42,17 @@ class Queue:
         self._known_failures = known if len(known) <= MAX_KNOWN_FAILURES else None
 
     def require_wanted(self, view: ClusterView) -> None:
-        """Raise `RolloutError` if the deploy was ended, has lost its operator, or has been replaced."""
+        """Raise `RolloutError` if the deploy was ended, has lost its operator, is replaced, or is unsafe."""
         steps, own = self._steps, self._steps.own.hold
         steps.own.require_hold(view)
         if steps.host.is_output_closed():
             raise RolloutError(Result.CANCELLED, "cancelled, because its output has been closed")
         for other in holds_in(view.me.tags):
+            if other.id not in self._failed_earlier and _may_still_run(other, steps.targets):
+                reason = (
+                    f"cancelled, because the command of the killed deploy {other.id} may still be running"
+                )
+                raise RolloutError(Result.CANCELLED, reason)
             if own is not None and other.id not in self._earlier and _replaces(other, own, self._since):
                 reason = f"cancelled, because a later deploy of {other.release} on this host replaces it"
                 raise RolloutError(Result.CANCELLED, reason)
@@ -124,6 +130,12 @@ class Queue:
             has_failure = any(hold.phase is Phase.FAILED for hold in holds)
             if has_failure or len(running) - len(holds) >= count:
                 return
+
+
+def _may_still_run(other: Hold, targets: Sequence[Target]) -> bool:
+    """Return whether `other` is a killed deploy of some of `targets`. Only those fail without a reason."""
+    was_killed = other.phase is Phase.FAILED and not other.reason
+    return was_killed and other.overlaps(targets)
 
 
 def _replaces(other: Hold, own: Hold, since: int) -> bool:

@@ -206,6 +206,13 @@ def test_a_deploy_that_waits_on_its_own_host_hears_of_a_cancellation(host):
     assert host.run().result is Result.CANCELLED
 
 
+@pytest.mark.parametrize(("reason", "result"), [("", Result.CANCELLED), ("exited with 1", Result.OK)])
+def test_a_deploy_follows_a_failed_deploy_of_its_host_but_not_a_killed_one(host, reason, result):
+    host.set_hold(hold("running"))
+    host.at(5, lambda: host.set_hold(hold("running").failed(reason)))
+    assert host.run().result is result
+
+
 def test_a_deploy_waits_until_a_simultaneous_deploy_has_withdrawn_its_claim(host):
     later = hold("claiming", since=int(EPOCH + 1) * 1000)
     host.reports[TURN] = lambda _: QUEUED if host.time < 1 else YES

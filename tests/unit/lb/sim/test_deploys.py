@@ -16,7 +16,7 @@ from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, 
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
 
-SEEDS = (2, 5)
+SEEDS = (2, 5, 161)
 
 
 def site(*commands, servers=3, duration=30.0):
