@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from functools import cache
+from pathlib import Path
 from tempfile import gettempdir
 
 import pytest
@@ -14,6 +15,7 @@ import pytest
 from tests.support.paths import ROOT
 
 NOBODY = 65534
+CAP_NET_ADMIN = 12  # <linux/capability.h>
 FIRST_RELEASE = "931629c"
 
 
@@ -34,12 +36,8 @@ def _has_ipv6() -> bool:
 
 
 def _has_net_admin() -> bool:
-    try:
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 0)
-    except OSError:
-        return False
-    return True
+    effective = Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0]
+    return bool(int(effective, 16) & 1 << CAP_NET_ADMIN)
 
 
 def _has_local_disk() -> bool:

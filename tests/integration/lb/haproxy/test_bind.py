@@ -67,6 +67,7 @@ def ports() -> Iterator[dict[str, int]]:
 
 
 @pytest.mark.haproxy
+@pytest.mark.needs("ipv6")
 def test_listeners_match_what_haproxy_binds_for_each_address_form(
     tmp_path: Path, ports: dict[str, int]
 ) -> None:
