@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from gossip.escape import one_line
 from lb.cli.check_result import CheckResult
 from lb.config import LbConfig
-from lb.haproxy.render.routes import ALL
+from lb.status.certificates import uncovered_hosts
 
 if TYPE_CHECKING:
     from lb.daemon.https_files import HttpsFiles
@@ -26,8 +26,7 @@ def check_certificates(config: LbConfig, files: "HttpsFiles") -> Iterator[CheckR
         yield CheckResult(what, notes=notes, is_warning=True)
     for problem in (*found.problems, *filter(None, [files.account_warning])):
         yield CheckResult(one_line(problem), is_warning=True)
-    hosts = sorted({route.partition("/")[0] for route in config.routes} - {"", ALL})
-    if found.certificates and (missing := [host for host in hosts if not found.covers(host)]):
+    if found.certificates and (missing := uncovered_hosts(found, config.routes)):
         yield CheckResult(f"no certificate covers {', '.join(missing)}", is_warning=True)
     if thumbprint := files.current.thumbprint:
         yield CheckResult(f"ACME challenges are answered for the account with the thumbprint {thumbprint}")

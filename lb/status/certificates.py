@@ -57,12 +57,17 @@ class CertificateReport(Struct, frozen=True):
 
 def certificate_report(found: CertificateSet, routes: Iterable[str], now: float) -> CertificateReport:
     """Return the report on `found`. `routes` are written like ``shop.example.com/api``."""
-    hosts = {route.partition("/")[0] for route in routes} - {"", "*"}
     return CertificateReport(
         tuple(_expiry(each, now) for each in sorted(found.certificates, key=lambda each: each.not_after)),
         found.problems,
-        tuple(sorted(host for host in hosts if not found.covers(host))),
+        uncovered_hosts(found, routes),
     )
+
+
+def uncovered_hosts(found: CertificateSet, routes: Iterable[str]) -> tuple[str, ...]:
+    """Return the hosts of `routes` that no certificate covers, in alphabetical order."""
+    hosts = {route.partition("/")[0] for route in routes} - {"", "*"}
+    return tuple(sorted(host for host in hosts if not found.covers(host)))
 
 
 def certificate_metrics(found: CertificateSet, report: CertificateReport) -> list[Family]:
