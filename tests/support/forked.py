@@ -23,8 +23,10 @@ from socket import sethostname
 from tempfile import TemporaryDirectory
 from threading import Lock
 
+from tests.support.isolation import CLONE_NEWNET
+
 PROGRAMS = ("gossip", "lb", "http.server")
-CLONE_NEWNET, CLONE_NEWUTS = 0x40000000, 0x04000000  # <linux/sched.h>
+CLONE_NEWUTS = 0x04000000  # <linux/sched.h>
 _processes = get_context("forkserver")
 _processes.set_forkserver_preload(["tests.support.preload"])
 _exit_codes = Lock()

@@ -276,13 +276,13 @@ class Balancer(Member):
 
     def servers(self) -> dict[str, str]:
         """Return HAProxy's own status of each server, such as UP, DRAIN or MAINT."""
-        rows = csv.DictReader(self.ask_haproxy("show stat -1 4 -1").splitlines())
-        return {row["svname"]: row["status"].split()[0] for row in rows if row.get("status")}
+        return {row["svname"]: row["status"].split()[0] for row in self._server_rows()}
 
     def in_rotation(self) -> set[str]:
         """Return the addresses of the hosts that have a server that is UP."""
-        rows = csv.DictReader(self.ask_haproxy("show stat -1 4 -1").splitlines())
-        return {row["addr"].rpartition(":")[0] for row in rows if (row.get("status") or "").startswith("UP")}
+        return {
+            row["addr"].rpartition(":")[0] for row in self._server_rows() if row["status"].startswith("UP")
+        }
 
     def command(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a command of `gossip-lb`, such as ``status``."""
@@ -304,6 +304,10 @@ class Balancer(Member):
     def stop(self) -> None:
         super().stop()
         self.kill_haproxy()
+
+    def _server_rows(self) -> list[dict[str, str]]:
+        rows = csv.DictReader(self.ask_haproxy("show stat -1 4 -1").splitlines())
+        return [row for row in rows if row.get("status")]
 
     def _is_ready(self) -> bool:
         with suppress(OSError):
