@@ -137,6 +137,7 @@ class Host(Member):
         self.env["ADDRESS"] = f"{self.address}:{APPLICATION_PORT}"
         if application == DJANGO:
             subprocess.run([RELEASE_SCRIPT, "first"], cwd=self.folder, env=self.env, check=True)
+            self._wait_until_listening()  # the first server of a backend is UP before its first health check
         elif application == STATIC:
             (self.folder / "index.html").write_text(self.name)
             (self.folder / "healthz").write_text("ok")
@@ -146,7 +147,11 @@ class Host(Member):
     def serve(self, *command: str) -> None:
         """Start any program as the application, and wait until it listens."""
         self.server = self.spawn(command, "application.log")
-        eventually(lambda: accepts_connections(self.address, APPLICATION_PORT), TIMEOUT, str(command))
+        self._wait_until_listening()
+
+    def _wait_until_listening(self) -> None:
+        what = f"the application's port on {self.name}"
+        eventually(lambda: accepts_connections(self.address, APPLICATION_PORT), TIMEOUT, what)
 
     def signal_application(self, number: signal.Signals) -> None:
         if self.server is not None:
