@@ -45,8 +45,6 @@ from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.policy.validation import parse_networks
 
-MAX_SOCKET_PATH = 91
-"""Unix socket paths are limited to 107 bytes, and HAProxy appends its PID and ``.tmp`` while it binds."""
 SETTLE = SettleConfig()
 APPLIER_DEFAULTS = ApplierSettings()
 STATE_NAME = ".lb.state"

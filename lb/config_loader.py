@@ -28,9 +28,15 @@ from gossip.settings.source import (
     setting_of_key,
     table_source,
 )
-from lb.config import MAX_SOCKET_PATH, TEMPLATE_SETTINGS, LbConfig
+from lb.config import TEMPLATE_SETTINGS, LbConfig
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
-from lb.haproxy.render.renderer import STRICT_KEYWORD, STRICT_REASON, Frontend, check_backends
+from lb.haproxy.render.renderer import (
+    MAX_SOCKET_PATH,
+    STRICT_KEYWORD,
+    STRICT_REASON,
+    Frontend,
+    check_backends,
+)
 from lb.haproxy.render.routes import ALL, backends_of
 
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
