@@ -40,7 +40,10 @@ class _Bucket(Struct, frozen=True, gc=False):
 
 
 class ErrorRates:
-    """The responses of each server and backend. A subject is forgotten when the load balancer drops it."""
+    """The responses of each server and backend. A subject is forgotten when the load balancer drops it.
+
+    Other threads may read the counts while one thread is in `observe`.
+    """
 
     def __init__(self) -> None:
         self._view: WorkerView | None = None
@@ -70,7 +73,7 @@ class ErrorRates:
 
     def recent(self, subject: Subject, now: float) -> Responses:
         """Return the responses of the last `WINDOW` seconds."""
-        buckets = self._buckets.get(subject, ())
+        buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
         return sum((each.responses for each in buckets if each.at > now - WINDOW), Responses())
 
     def _add(self, subject: Subject, increase: Responses, now: float) -> None:

@@ -129,9 +129,8 @@ class StatusReporter:
         view, error = await self._view()
         clock = WallClock(trio.current_time(), time.time())
         rows = self._rows(view)
-        planned = rows.all_servers()
-        await trio.lowlevel.checkpoint()  # each step takes milliseconds on a large site
-        backends = self._backends(view)
+        planned = await offload(len(view.servers), rows.all_servers)
+        backends = await self._backends(view)
         servers = await collect_in_batches(map(rows.row, planned))
         refused = await offload(len(servers), self._controller.decisions.refused)
         releases, stopped = await self._releases(view)
@@ -152,14 +151,14 @@ class StatusReporter:
             "refused": refused,
             "servers": servers,
             "changes": [_change_row(change, clock) for change in self._changes.latest],
-            "server_events": [_event_row(event, clock) for event in self._servers.events],
+            "server_events": [_event_row(event, clock) for event in self._servers.events.copy()],
             "hold_events": [as_json_object(event) for event in self._holds.events(clock.moment)],
         }
 
     async def collect(self) -> list[Family]:
         """Return the metrics."""
         view, _ = await self._view()
-        backends = self._backends(view)
+        backends = await self._backends(view)
         releases, stopped = await self._releases(view)
         families = backend_metrics(backends) + release_metrics(backends, releases, stopped)
         await trio.lowlevel.checkpoint()
@@ -254,7 +253,7 @@ class StatusReporter:
         if query.name == HOST_HEALTH:
             servers, rows = self._controller.decisions.plan.servers, self._rows(view)
             return [rows.line(each) for each in servers if each.member == query.source_node]
-        backends = self._backends(view)
+        backends = await self._backends(view)
         releases, stopped = await self._releases(view)
         return [
             *(backend.line for backend in backends),
@@ -262,22 +261,26 @@ class StatusReporter:
             *(HealthLine(Severity.OK, each.text) for each in releases),
         ]
 
-    def _observe(self, view: WorkerView) -> None:
+    async def _observe(self, view: WorkerView) -> None:
         """Record a poll of HAProxy for the timeline and the log."""
         if view.identity is None:
             return  # `lb.haproxy.process.outage_monitor` reports a failed poll
         now = trio.current_time()
         if view.servers is not self._recorded:
-            self._recorded, names = view.servers, set(self._backend_names())
-            managed = {name: server for name, server in view.servers.items() if name.backend in names}
-            if events := self._servers.observe(managed, now):
+            events = await offload(len(view.servers), self._record, view, set(self._backend_names()), now)
+            if events:
                 self._log_events(events[:MAX_SERVER_EVENTS], view)
                 self._wake_dashboard()
         if now >= self._next_outage_check:
             self._next_outage_check = now + OUTAGE_CHECK_INTERVAL
-            for outage in self._outages.observe(self._backends(view), now):
+            for outage in self._outages.observe(await self._backends(view), now):
                 _log_outage(outage, now)
                 self._wake_dashboard()
+
+    def _record(self, view: WorkerView, backends: Set[str], now: float) -> list[ServerEvent]:
+        self._recorded = view.servers
+        managed = {name: server for name, server in view.servers.items() if name.backend in backends}
+        return self._servers.observe(managed, now)
 
     def _log_events(self, events: Sequence[ServerEvent], view: WorkerView) -> None:
         """Log failed health checks and manual drains. HAProxy's own log may go elsewhere."""
@@ -316,9 +319,10 @@ class StatusReporter:
     def _backend_names(self) -> list[str]:
         return [backend.name for backend in self._controller.decisions.plan.backends]
 
-    def _backends(self, view: WorkerView) -> list[BackendHealth]:
-        return self._judge.health(
-            self._backend_names(), view, self._sources.in_maintenance(), trio.current_time()
+    async def _backends(self, view: WorkerView) -> list[BackendHealth]:
+        names, in_maintenance = self._backend_names(), self._sources.in_maintenance()
+        return await offload(
+            len(view.servers), self._judge.health, names, view, in_maintenance, trio.current_time()
         )
 
     async def _releases(self, view: WorkerView) -> tuple[list[BackendReleases], list[StoppedRelease]]:

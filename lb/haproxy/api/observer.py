@@ -17,7 +17,7 @@ rules keep the cost low:
 
 import math
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 
 import trio
 from msgspec import Struct
@@ -27,6 +27,7 @@ from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import parse_identity
+from lb.offload import offload
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import WorkerView
 
@@ -73,7 +74,7 @@ class WorkerObserver:
 
     def __init__(self, socket: CommandSocket) -> None:
         self.latest = WorkerView()
-        self.listeners: list[Callable[[WorkerView], None]] = []
+        self.listeners: list[Callable[[WorkerView], Awaitable[None]]] = []
         self.error_rates = ErrorRates()
         self._socket = socket
         self._view = WorkerView()  # the last reading that succeeded
@@ -154,7 +155,7 @@ class WorkerObserver:
         if not self._is_quiet() or self._polled_at >= self.latest.taken_at + QUIET_TIME:
             self.latest = replace(self._view, identity=identity, taken_at=self._polled_at)
             for listener in self.listeners:
-                listener(self.latest)
+                await listener(self.latest)
 
     async def _read_what_is_due(self) -> None:
         servers = len(self._view.servers)
@@ -189,7 +190,7 @@ class WorkerObserver:
             if self._view.servers is self.latest.servers:  # a new object says that the servers were read
                 self._view = replace(self._view, servers=dict(self._view.servers))
             return
-        self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))
+        await self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
 
     async def _read_some(self, backends: Collection[str]) -> bool:
@@ -210,14 +211,14 @@ class WorkerObserver:
             new_servers, new_responses = await show_stat.parse(table)
             servers |= new_servers
             responses |= new_responses
-        self._use(WorkerView(last.identity, start, servers, responses))
+        await self._use(WorkerView(last.identity, start, servers, responses))
         self._backends |= fresh
         self._read_at |= dict.fromkeys(fresh, start)
         return True
 
-    def _use(self, view: WorkerView) -> None:
+    async def _use(self, view: WorkerView) -> None:
+        await offload(len(view.servers), self.error_rates.observe, view)
         self._view = view
-        self.error_rates.observe(view)
 
     def _is_quiet(self) -> bool:
         """Return whether the latest poll still describes the worker, and no task needs every poll."""

@@ -53,6 +53,7 @@ from lb.haproxy.failover.sock_destroy import (
 )
 from lb.haproxy.failover.stall_detector import StallDetector
 from lb.haproxy.process.inspection import shares_network_namespace
+from lb.offload import offload
 from lb.policy.plan import Server, ServerKey
 from lb.policy.view import ServerName, Servers, ServerView
 
@@ -157,7 +158,6 @@ class HungServerFailover:
                 if view.identity is None or view.servers is stats:
                     continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
                 stats = view.servers
-                await trio.lowlevel.checkpoint()  # each step takes milliseconds on a large site
                 with suppress(HAProxyError):
                     if self.obstacle is None:
                         await self._check_prerequisites()
@@ -194,8 +194,9 @@ class HungServerFailover:
 
     async def _keep_busy_servers(self, node: SerfNode, stats: Servers) -> None:
         """Keep a backend's last servers in rotation if their checks only time out, and their members live."""
+        slow = await offload(len(stats), servers_to_keep_up, stats)
         planned, now = self._balancer.servers, trio.current_time()
-        names = [name for name in servers_to_keep_up(stats) if name in planned]
+        names = [name for name in slow if name in planned]
         kept = await self._balancer.mark_up([n for n in names if not _has_failed(node, planned[n].member)])
         self._busy_logged_at = {
             b: at for b, at in self._busy_logged_at.items() if now < at + BUSY_LOG_INTERVAL
@@ -208,12 +209,11 @@ class HungServerFailover:
     async def _process_sample(self, agent: Agent, stats: Servers) -> None:
         """Process one sample: update the set of hung servers, drain them and abort their requests."""
         now = trio.current_time()
-        stalled = self._stall_detector.update(stats, now)
+        stalled = await offload(len(stats), self._stall_detector.update, stats, now)
         if not (stalled or self._hung):
             self._probes = {}
             self._avoid(frozenset())
             return
-        await trio.lowlevel.checkpoint()
         servers = self._balancer.servers
         stalled = {name: since for name, since in stalled.items() if name in servers}
         self._probe_members(agent, {name: servers[name] for name in stalled}, now)
@@ -222,7 +222,7 @@ class HungServerFailover:
         if self._hung and now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
             await self._release_recovered({name: servers[name] for name in self._hung}, stats)
-        with_substitute = _working_backends(stats, {*stalled, *self._hung}) if stalled else ()
+        with_substitute = await offload(len(stats), _working_backends, stats, {*stalled, *self._hung})
         replaceable = [name for name in stalled.keys() - self._hung if name.backend in with_substitute]
         node = agent.driver.node
         suspected = {

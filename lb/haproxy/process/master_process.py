@@ -29,7 +29,8 @@ MAX_LINE_BYTES = 4096
 LOG_PIPE_BYTES = 256 * 1024
 """The requested capacity of the log pipe. The kernel may grant less, but at least 64 KiB."""
 VERSION_TIMEOUT = 5.0
-_CHUNK = 65536
+_CHUNK = 8192
+"""Bytes of the log that are read at a time. Logging their lines blocks the event loop for a few ms."""
 _spawn_limiter = trio.CapacityLimiter(1)
 """A dedicated thread limiter, so that DNS lookups that hang in Trio's default one cannot delay a restart."""
 

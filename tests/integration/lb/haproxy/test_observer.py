@@ -1,5 +1,6 @@
 """What the observer asks a worker, and when it wakes its tasks, on a virtual clock."""
 
+import math
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -20,6 +21,12 @@ HEADER = (
 )
 ALL, BACKENDS = "show stat -1 6 -1", "show stat -1 2 -1"
 SETTLED = 2 * QUIET_TIME + IDLE_INTERVAL / 2
+
+
+@pytest.fixture(autouse=True)
+def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Compute in the event loop, because the virtual clock jumps ahead while a thread works."""
+    monkeypatch.setattr("lb.offload.MAX_INLINE_SERVERS", math.inf)
 
 
 class Worker:
