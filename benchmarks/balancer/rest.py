@@ -1,7 +1,8 @@
 """Measures the CPU time and the memory of each stack while no requests arrive and nothing changes.
 
 Both stacks run at the same time and check the same application containers. They therefore share one long
-window, and any disturbance of the machine affects both.
+window, and any disturbance of the machine affects both. A second window follows with one server drained in
+HAProxy. Traefik cannot drain a server, so its stack is unchanged.
 """
 
 import time
@@ -9,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from benchmarks.balancer.cgroup import ControlGroup
 from benchmarks.balancer.load import open_loop
-from benchmarks.balancer.report import Figure, Sample
+from benchmarks.balancer.report import OURS, Figure, Sample
 from benchmarks.balancer.site import open_site
 from benchmarks.balancer.stacks import RunningStack, Stack
 from benchmarks.comparison.figures import MEGABYTES, Unit
@@ -21,11 +22,20 @@ SETTLE = 5.0
 WINDOW = 60.0
 """Seconds over which CPU time is measured. This is two periods of the agents' full state exchange."""
 CPU = Figure("CPU at rest", Unit("ms/s", 1e3, 1))
+CPU_WHILE_DRAINED = Figure("CPU at rest with a server drained", CPU.unit)
 MEMORY = {
     "Pss": Figure("memory at rest (PSS)", MEGABYTES),
     "Anonymous": Figure("memory at rest without program files", MEGABYTES),
 }
 """The figures for memory, by their field in smaps_rollup."""
+DRAIN_ONE_SERVER = """
+from pathlib import Path
+from lb.haproxy.api.blocking_socket import send_command
+socket = Path("/run/haproxy/admin.sock")
+backend, server, *_ = send_command(socket, "show stat -1 4 -1", 5).splitlines()[1].split(",")
+send_command(socket, f"set server {backend}/{server} state drain", 5)
+assert ",DRAIN," in send_command(socket, "show stat -1 4 -1", 5)
+"""
 
 
 def measure(stacks: Sequence[Stack]) -> Iterator[Sample]:
@@ -37,13 +47,20 @@ def measure(stacks: Sequence[Stack]) -> Iterator[Sample]:
             with open_loop(stack.address, RATE) as load:
                 load.wait_until_serving(applications)
         groups = {name: _control_groups(stack) for name, stack in running.items()}
-        time.sleep(SETTLE)
-        cpu = _cpu_shares([group for by_role in groups.values() for group in by_role.values()])
+        yield from _cpu_samples(CPU, groups)
         for name, by_role in groups.items():
-            yield from _samples(CPU, name, {role: cpu[group] for role, group in by_role.items()})
             memory = {role: group.memory() for role, group in by_role.items()}
             for field, figure in MEMORY.items():
                 yield from _samples(figure, name, {role: fields[field] for role, fields in memory.items()})
+        running[OURS].proxy.execute("python", "-c", DRAIN_ONE_SERVER)
+        yield from _cpu_samples(CPU_WHILE_DRAINED, groups)
+
+
+def _cpu_samples(figure: Figure, groups: Mapping[str, Mapping[str, ControlGroup]]) -> Iterator[Sample]:
+    time.sleep(SETTLE)
+    cpu = _cpu_shares([group for by_role in groups.values() for group in by_role.values()])
+    for name, by_role in groups.items():
+        yield from _samples(figure, name, {role: cpu[group] for role, group in by_role.items()})
 
 
 def _control_groups(stack: RunningStack) -> dict[str, ControlGroup]:
