@@ -33,8 +33,8 @@ test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd,
 	@$(TOGETHER) --output-sync coverage haproxy-versions images package system-tests
 	@$(MAKE) --no-print-directory site-tests
 
-soak: $(VENV)/ready system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (hours)
-	@$(MAKE) --no-print-directory --keep-going soak-tests soak-properties soak-seeds soak-haproxy fuzz
+soak: $(VENV)/compiled system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (an hour)
+	@$(TOGETHER) soak-waiting soak-computing
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
 	$(BIN)/ruff check -q --select I --fix .
@@ -85,7 +85,16 @@ haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the
 .haproxy/%/haproxy: tests/tools/other_haproxy.sh | system-peers
 	tests/tools/other_haproxy.sh $* $(@D)
 
-.PHONY: soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: soak-waiting soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+
+# The long tests mostly wait. The parts that only compute get the CPU time that is left.
+IN_TURN := --no-print-directory --jobs=1 --keep-going
+
+soak-waiting:
+	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy
+
+soak-computing:
+	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
 
 LAST_RELEASE := 2a400aa
 
@@ -94,7 +103,7 @@ build/released/dist:
 	$(MAKE) -C $(@D) package
 
 soak-tests: build/released/dist
-	RELEASED_PACKAGES=$< $(PYTEST) -m soak --timeout 3600 --durations 20
+	RELEASED_PACKAGES=$< $(PYTEST) $(BY_FILE) -n 3 -m soak --timeout 3600 --durations 20
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600

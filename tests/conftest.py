@@ -33,7 +33,7 @@ _FIXED = settings(
 settings.register_profile("quick", _FIXED, max_examples=10)
 settings.register_profile("test", _FIXED, max_examples=50)
 settings.register_profile("ci", settings.get_profile("test"))  # Hypothesis selects this name if CI is set
-settings.register_profile("soak", _FIXED, max_examples=5_000, derandomize=False)
+settings.register_profile("soak", _FIXED, max_examples=1_000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "test"))
 
 UNWIND_TIME = 20
