@@ -7,16 +7,22 @@ HAProxy. Traefik cannot drain a server, so its stack is unchanged.
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
 from benchmarks.balancer.cgroup import ControlGroup
 from benchmarks.balancer.load import open_loop
 from benchmarks.balancer.report import OURS, Figure, Sample
 from benchmarks.balancer.site import open_site
 from benchmarks.balancer.stacks import RunningStack, Stack
+from benchmarks.comparison.cluster import TrialFailedError
 from benchmarks.comparison.figures import MEGABYTES, Unit
+from lb.haproxy.api.blocking_socket import send_command
+from tests.e2e.containers.engine import Container
 
 APPLICATIONS = 4
 RATE = 100.0
+TIMEOUT = 5.0
+"""Seconds in which HAProxy must respond to a command."""
 SETTLE = 5.0
 """Seconds between the last request and the window."""
 WINDOW = 60.0
@@ -28,14 +34,6 @@ MEMORY = {
     "Anonymous": Figure("memory at rest without program files", MEGABYTES),
 }
 """The figures for memory, by their field in smaps_rollup."""
-DRAIN_ONE_SERVER = """
-from pathlib import Path
-from lb.haproxy.api.blocking_socket import send_command
-socket = Path("/run/haproxy/admin.sock")
-backend, server, *_ = send_command(socket, "show stat -1 4 -1", 5).splitlines()[1].split(",")
-send_command(socket, f"set server {backend}/{server} state drain", 5)
-assert ",DRAIN," in send_command(socket, "show stat -1 4 -1", 5)
-"""
 
 
 def measure(stacks: Sequence[Stack]) -> Iterator[Sample]:
@@ -52,8 +50,15 @@ def measure(stacks: Sequence[Stack]) -> Iterator[Sample]:
             memory = {role: group.memory() for role, group in by_role.items()}
             for field, figure in MEMORY.items():
                 yield from _samples(figure, name, {role: fields[field] for role, fields in memory.items()})
-        running[OURS].proxy.execute("python", "-c", DRAIN_ONE_SERVER)
+        _drain_one_server(running[OURS].proxy)
         yield from _cpu_samples(CPU_WHILE_DRAINED, groups)
+
+
+def _drain_one_server(proxy: Container) -> None:
+    socket = Path(f"/proc/{proxy.inspect()['State']['Pid']}/root/run/haproxy/admin.sock")
+    backend, server, *_ = send_command(socket, "show stat -1 4 -1", TIMEOUT).splitlines()[1].split(",")
+    if error := send_command(socket, f"set server {backend}/{server} state drain", TIMEOUT).strip():
+        raise TrialFailedError(f"haproxy did not drain {backend}/{server}: {error}")
 
 
 def _cpu_samples(figure: Figure, groups: Mapping[str, Mapping[str, ControlGroup]]) -> Iterator[Sample]:
