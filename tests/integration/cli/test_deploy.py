@@ -24,10 +24,10 @@ from tests.support.isolation import free_block
 
 
 @asynccontextmanager
-async def site(verdict=Verdict.YES):
+async def site(verdict=Verdict.YES, services=("web",)):
     block = free_block()
     [listener] = await trio.open_tcp_listeners(0, host=f"{block}.1")
-    tags = {"svc.web": str(listener.socket.getsockname()[1])}
+    tags = {f"svc.{name}": str(listener.socket.getsockname()[1]) for name in services}
     async with (
         listener,
         running("host", f"{block}.1", tags=tags) as host,
@@ -80,6 +80,15 @@ async def test_the_exit_code_and_the_last_line_say_what_happened(words, code, la
         assert (done.returncode, done.stdout) == (code, b"out\n" if code == 7 else b"")
         assert done.stderr.decode().lower().endswith(last_line.lower() + "\n")
         assert made.is_unchanged()
+
+
+@pytest.mark.trio
+async def test_a_deploy_inside_the_deploy_of_another_service_drains_its_own_service():
+    async with site(services=("web", "api")) as made:
+        inner = deploy(made, "--service=api", "true")
+        done = await trio.run_process(deploy(made, "--service=web", *inner), check=False, capture_stderr=True)
+        assert b"drain: taking api out of rotation" in done.stderr
+        assert (done.returncode, made.is_unchanged()) == (0, True)
 
 
 @pytest.mark.trio

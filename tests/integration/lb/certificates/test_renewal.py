@@ -135,6 +135,19 @@ async def test_bad_files_change_nothing_and_are_reported_once(site: HAProxySite,
         assert await reloads(site) == before + 1
 
 
+async def test_new_ocsp_response_in_a_certificate_directory_is_not_a_renewal(site: HAProxySite) -> None:
+    directory = site.directory / "site"
+    directory.mkdir()
+    (directory / "a.pem").write_bytes(issue(NAME).combined)
+    content = with_tls(site, f"crt {directory}")
+    async with site.running(content), applied(site, content) as applier:
+        await eventually_async(lambda: not applier.status.problem)
+        before = await reloads(site)
+        (directory / "a.pem.ocsp").write_bytes(b"a response")
+        await until_files_are_compared(applier)
+        assert (await reloads(site), applier.status.problem) == (before, "")
+
+
 async def test_restart_reloads_only_after_a_renewal(site: HAProxySite) -> None:
     path = site.directory / "a.pem"
     path.write_bytes(issue(NAME).combined)

@@ -8,8 +8,12 @@ import pytest
 import trio
 
 from gossip.agent.service import Agent
+from gossip.drain.protocol import ALL, DRAIN, LAST, out_name
 from gossip.serf.members import MemberStatus
+from gossip.serf.queries import QueryRequest
 from tests.integration.lb.drain.responder_harness import STICKY, farm
+from tests.integration.lb.sync.runtime_update_harness import answers as responding_servers
+from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -74,6 +78,21 @@ async def test_when_all_servers_leave_at_once_the_last_one_waits_for_a_new_one(
         await trio.sleep(0.2)
         assert await scene.finish() == {}
     assert answers(caplog) == ["drained", "drained"]
+
+
+async def test_the_only_server_keeps_serving_when_a_deploy_without_a_hold_asks_for_its_drain(
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("lb.drain.leaves.SUCCESSOR_TIME", 0.0)
+    async with farm(site, stop_timeout=0.01) as scene:  # a graceful stop would take a second
+        port = await scene.serve("a", 0.0)
+        host = await scene.scene.join_server("a", port)
+        await scene.scene.runs("a")
+        await serve(site, "a")
+        host.set_tags({out_name("role"): "backend", "port": str(port)})
+        request = QueryRequest(name=DRAIN, payload=ALL.encode(), wants_acks=False, timeout=60.0)
+        [response] = await host.queries.collect(request, 1)
+        assert (response.payload, await responding_servers(site)) == (LAST, {"a"})
 
 
 def visit(port: int, method: str, is_over: threading.Event, served: Counter[bytes]) -> None:

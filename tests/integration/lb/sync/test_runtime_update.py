@@ -365,8 +365,10 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: HAProxySite) -> 
         more = site.content({**ports, "c": 1})
         applier.want(desired(more, "a reload"))
         await runs(site, more)
-        applier._target.admin_states.drain({ServerName("web", "a")})
-        await eventually_async(lambda: _steers(site))
+        # The first drain may arrive before the new worker is noticed. The second one certainly comes later.
+        for held, other in (("b", "a"), ("a", "b")):
+            applier._target.admin_states.drain({ServerName("web", held)})
+            await eventually_async(partial(_steers, site, other))
         assert {await _name(client) for client in clients} == {"b"}
 
 
@@ -376,7 +378,7 @@ async def _name(client: ClientConnection) -> str:
     return name
 
 
-async def _steers(site: HAProxySite) -> bool:
+async def _steers(site: HAProxySite, server: str) -> bool:
     found = await site.haproxy.master.wait_until_reachable(trio.current_time() + 10)
     answers = [await site.haproxy.master.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers]
-    return any("<b>" in answer for answer in answers)
+    return any(f"<{server}>" in answer for answer in answers)
