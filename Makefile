@@ -34,7 +34,7 @@ test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd,
 	@$(MAKE) --no-print-directory site-tests
 
 soak: $(VENV)/compiled system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (an hour)
-	@$(TOGETHER) soak-waiting soak-computing
+	@$(TOGETHER) soak-containers soak-processes soak-computing
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
 	$(BIN)/ruff check -q --select I --fix .
@@ -85,12 +85,13 @@ haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the
 .haproxy/%/haproxy: tests/tools/other_haproxy.sh | system-peers
 	tests/tools/other_haproxy.sh $* $(@D)
 
-.PHONY: soak-waiting soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
 
-# The long tests mostly wait. The parts that only compute get the CPU time that is left.
+# The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
+# CPU time that is left.
 IN_TURN := --no-print-directory --jobs=1 --keep-going
 
-soak-waiting:
+soak-processes:
 	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy
 
 soak-computing:
@@ -102,8 +103,13 @@ build/released/dist:
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
 	$(MAKE) -C $(@D) package
 
-soak-tests: build/released/dist
-	RELEASED_PACKAGES=$< $(PYTEST) $(BY_FILE) -n 3 -m soak --timeout 3600 --durations 20
+SOAK = $(PYTEST) -m soak --timeout 3600 --durations 20
+
+soak-containers: build/released/dist
+	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
+
+soak-tests:
+	$(SOAK) --ignore tests/e2e/containers
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600
