@@ -135,11 +135,10 @@ async def test_renamed_agent_neither_contacts_its_old_name_nor_accuses_itself(pa
         port = where(b).port
         here = Address("127.1.40.29", port)
         begins(path, f"alive: old {here}\nalive: away 127.1.40.30:{port}\n".encode())
-        # The others have not noticed yet that nobody bears the old name.
-        b.driver.apply(lambda node, now: node.receive_packet([encode(announced("old", here))], here, now))
         async with running("new", str(here.host), **settings(path, bind=str(here))) as a:
-            # This comes before the join, which announces the old name again.
             await eventually(lambda: "not-alive: old" in logged(path), "the old name gone from the file")
+            # Another member still knows the old name. Its gossip puts that name back into the file.
+            b.driver.apply(lambda node, now: node.receive_packet([encode(announced("old", here))], here, now))
             await join(a, b)
             await eventually(lambda: a.driver.misdirected, "a ping of the old name")
     assert "violated the protocol" not in caplog.text

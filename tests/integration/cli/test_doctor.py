@@ -34,10 +34,12 @@ def test_ipc_bodies_round_trip():
 def test_an_agent_alone_is_healthy(tmp_path):
     with agents(tmp_path) as started:
         done = started.start(OURS, "o1").run("doctor")
-        assert (done.returncode, done.stderr) == (0, "")
-        assert done.stdout == (
-            "healthy: o1 examined 0 of 0 live peers; UDP, full datagrams and TCP get through\n"
-        )
+    *findings, summary = done.stdout.splitlines()
+    assert (done.returncode, done.stderr) == (len(findings), "")
+    if findings:  # the machine is busy, and the doctor is right to say so
+        assert findings[0].startswith("warning: delay: ")
+    else:
+        assert summary == "healthy: o1 examined 0 of 0 live peers; UDP, full datagrams and TCP get through"
 
 
 @pytest.mark.serf

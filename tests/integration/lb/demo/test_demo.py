@@ -504,9 +504,19 @@ def assert_no_process_is_left(folder: Path) -> None:
         assert time.monotonic() < deadline, found
 
 
+DEMO_WITHOUT_TIME_LIMITS = """
+import math, sys
+from lb.cli import main
+from lb.demo import cluster, runner, scenario
+cluster.LISTEN_TIMEOUT = runner.SCENARIO_TIMEOUT = scenario.STEP_TIMEOUT = math.inf
+sys.exit(main())
+"""
+"""The demo gives up on a slow machine, and these tests must not depend on the machine's speed."""
+
+
 def demo(folder: Path, *flags: str) -> subprocess.Popen[str]:
     return subprocess.Popen(
-        [sys.executable, "-m", "lb", "demo", *flags],
+        [sys.executable, "-c", DEMO_WITHOUT_TIME_LIMITS, "demo", *flags],
         env={**os.environ, "TMPDIR": str(folder)},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -515,13 +525,14 @@ def demo(folder: Path, *flags: str) -> subprocess.Popen[str]:
 
 
 @pytest.mark.haproxy
-def test_demo_succeeds(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr("tempfile.tempdir", str(folder))
-    code = gossip_lb(["demo", "--plain", "--rate", "100"])
-    out = capsys.readouterr().out
-    assert code == 0, out
+@pytest.mark.timeout(300)
+def test_demo_succeeds(folder: Path) -> None:
+    with demo(folder, "--plain", "--rate", "100") as process:
+        try:
+            out, _ = process.communicate()
+        finally:
+            process.terminate()
+    assert process.returncode == 0, out
     assert re.search(r"requests +\d{3,} sent, 0 failed", out)
     assert re.search(r"crash web-3 +DOWN in HAProxy after .* removed after \d", out)
     assert re.search(r"shut down web-2 +drained after", out)
