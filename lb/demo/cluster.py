@@ -11,8 +11,7 @@ import trio
 from lb.demo.log_reader import LogReader
 from lb.demo.processes import ChildProcesses
 from lb.demo.sandbox import GOSSIP_PORT, HTTP_PORT, RPC_PORT, STATS_PORT, Sandbox
-from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.master import Master
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 
 LB = "lb"
 LISTEN_TIMEOUT = 15.0
@@ -104,12 +103,13 @@ class DemoCluster:
         return await self._processes.stop(name)
 
     async def stop_all(self) -> None:
-        """Stop every process. The load balancer is stopped gracefully, so that it stops HAProxy."""
-        master = await self._haproxy_master()
-        if self._processes.is_known(LB) and not await self._processes.stop(LB) and master is not None:
-            with suppress(ProcessLookupError):
-                os.killpg(master, signal.SIGKILL)
+        """Stop every process, including HAProxy, which survives the death of the load balancer."""
+        if self._processes.is_known(LB):
+            await self._processes.stop(LB)
         await self._processes.stop_all()
+        if master := ProcessRecord(self.sandbox.directory / RECORD_NAME).find():
+            with suppress(ProcessLookupError):
+                os.killpg(master.pid, signal.SIGKILL)
 
     async def _start_server(self, name: str, number: int) -> None:
         host = self.sandbox.host(number)
@@ -127,12 +127,6 @@ class DemoCluster:
             f"-retry-join={self.sandbox.lb_host}:{GOSSIP_PORT}",
         ]
         await self._processes.start(_agent(name), [*command, *flags], self.sandbox.log(_agent(name)))
-
-    async def _haproxy_master(self) -> int | None:
-        try:
-            return (await Master(CommandSocket(self.sandbox.master_socket)).processes()).master
-        except HAProxyError:
-            return None
 
 
 def has_serf() -> bool:

@@ -17,7 +17,7 @@ import trio
 
 from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
-from lb.demo.cluster import DemoCluster
+from lb.demo.cluster import LB, DemoCluster
 from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.demo.log_reader import LogReader
@@ -28,6 +28,7 @@ from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspect
 from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import WebServer, serve_until_signal
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from tests.support.real_haproxy import HOST, Gate, free_port, web_servers
 from tests.support.waiting import eventually_async
 
@@ -502,6 +503,7 @@ def assert_no_process_is_left(folder: Path) -> None:
     deadline = time.monotonic() + 20
     while found := leftovers(folder):
         assert time.monotonic() < deadline, found
+        time.sleep(0.05)
 
 
 DEMO_WITHOUT_TIME_LIMITS = """
@@ -560,6 +562,20 @@ def test_interrupt_leaves_nothing_behind(folder: Path, step: str) -> None:
     assert process.returncode == 130
     assert_no_process_is_left(folder)
     assert list(folder.iterdir()) == []
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_cleanup_stops_haproxy_even_if_the_load_balancer_has_died(folder: Path) -> None:
+    cluster = DemoCluster(Sandbox(choose_block(Random()), folder), LogReader(quiet()))
+    async with trio.open_nursery() as nursery:
+        try:
+            await cluster.start_lb(nursery)
+            await eventually_async(ProcessRecord(folder / RECORD_NAME).find)
+            cluster._processes.signal(LB, signal.SIGKILL)
+        finally:
+            await cluster.stop_all()
+    assert_no_process_is_left(folder)
 
 
 @pytest.mark.haproxy
