@@ -188,6 +188,16 @@ class Host(Member):
         began, ended = (float((self.folder / name).read_text() or 0) for name in ("began", "ended"))
         return began, ended
 
+    def served_during_command(self, load: Load) -> int:
+        """Count the requests that reached this host although the latest command had begun and not ended.
+
+        A busy client sends a request later than `Exchange.sent` says. A response of the new release therefore
+        counts only if it arrived before the command's end.
+        """
+        (began, ended), release = self.command_times, self.release.encode()
+        later = (each for each in load.exchanges if each.server == self.name and each.sent > began)
+        return sum(each.body != release or each.ended < ended for each in later)
+
     def wait_for_command(self) -> None:
         """Let the command of a deploy continue, and wait until it has ended."""
         self.pause.unlink(missing_ok=True)

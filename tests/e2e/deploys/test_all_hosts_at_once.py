@@ -58,17 +58,12 @@ def deploy_everywhere(site: Site, release: str, *options: str) -> Rollout:
         eventually(have_ended, 300, site.balancers[0].status, interval=0.1)
         seconds = time.monotonic() - began
         load.wait_for(100)
-    commands = {host.name: host.command_times for host in site.hosts}
     rollout = Rollout(
         release,
         seconds,
         requests=len(load.exchanges),
         failures=load.problems,
-        requests_during_command=sum(
-            commands[e.server][0] < e.sent < commands[e.server][1]
-            for e in load.exchanges
-            if e.server in commands
-        ),
+        requests_during_command=sum(host.served_during_command(load) for host in site.hosts),
         most_out=max(counts),
         still_out=site.hosts_out(),
         changed={host.name for host in site.hosts if host.release == release},

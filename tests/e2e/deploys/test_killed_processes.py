@@ -93,7 +93,7 @@ def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str) -> No
         host.wait_for_command()
         codes = [deploy.wait(150) for deploy in deploys]
         seconds = time.time() - killed
-        began, ended = host.command_times
+        during_command = host.served_during_command(load)
         has_run = host.release == release
         stays_drained = victim == "deploy" and has_run
         if not stays_drained:
@@ -107,7 +107,6 @@ def test_killed_process_ends_no_drain(site: Site, victim: str, phase: str) -> No
         return victim == "haproxy" and response.balancer == site.balancers[0].address and is_cut
 
     failures = Counter(r.problem for r in load.failures if not was_sent_to_dead_haproxy(r))
-    during_command = sum(r.server == host.name and began < r.sent < ended for r in load.exchanges)
     print(  # noqa: T201
         f"\n{release}: exit codes {codes} after {seconds:.1f} s, {len(load.exchanges)} requests, "
         f"failed {dict(failures)} and {len(load.failures) - failures.total()} at the dead HAProxy, "
