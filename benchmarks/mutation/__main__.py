@@ -10,6 +10,8 @@ environment (--python).
 """
 
 import argparse
+import os
+import shutil
 import sys
 import time
 from collections.abc import Sequence
@@ -170,6 +172,10 @@ def main(arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     if options.count < 1:
         parser.error(f"--count must be at least 1, not {options.count}")
+    # The copy of the code has no peers, and a skipped test would make a rule look unneeded.
+    os.environ["PATH"] += f":{ROOT}/.peers/usr/sbin:{ROOT}/.peers/usr/bin"
+    if options.what == "ablation" and not shutil.which("haproxy"):
+        parser.error("haproxy is missing: run 'make peers'")
     try:
         with (
             TemporaryDirectory() as folder,

@@ -1,5 +1,6 @@
 """The parts of the mutation tester that run no tests. Complete mutation runs are started manually."""
 
+import re
 from random import Random
 
 import pytest
@@ -40,6 +41,12 @@ def test_there_are_at_least_eight_bugs_with_unique_names():
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.name)
 def test_each_rule_of_the_balancer_can_be_switched_off(rule):
     compile(rule.put_into((ROOT / rule.module).read_text()), rule.module, "exec")
+
+
+@pytest.mark.parametrize("rule", [rule for rule in RULES if rule.tests], ids=lambda rule: rule.name)
+def test_the_tests_that_a_rule_cites_exist(rule):
+    file, _, word = rule.tests.partition(" -k ")
+    assert re.search(rf"def test_\w*{word}", (ROOT / file).read_text())
 
 
 @pytest.mark.parametrize(("text", "times"), [("x = 2", 0), ("x = 1; x = 1", 2)])
