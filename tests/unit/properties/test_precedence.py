@@ -1,19 +1,19 @@
-"""Checks SWIM's precedence rule: within an incarnation, the order is alive, suspect, then dead or left."""
+"""Checks SWIM's precedence rule: within an incarnation, the order is alive, suspect, dead, left."""
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import SendPacket
 from gossip.wire.address import pack_address
-from gossip.wire.codec import decode
+from gossip.wire.codec import decode, encode
 from gossip.wire.messages import Ack, Dead, MemberState, Ping, PushPull
 from tests.unit.properties.strategies import PARTS, STATES, fewer_examples
 from tests.unit.serf.harness import ME, UNKNOWN_PEER, Rig, alive, host
 from tests.unit.sim.harness import LOCAL, advance, block, cluster_of
 
-RANK = {MemberState.ALIVE: 0, MemberState.SUSPECT: 1, MemberState.DEAD: 2, MemberState.LEFT: 2}
+RANK = {MemberState.ALIVE: 0, MemberState.SUSPECT: 1, MemberState.DEAD: 2, MemberState.LEFT: 3}
 View = dict[str, tuple[int, MemberState, object]]
 
 
@@ -34,11 +34,11 @@ def check_progress(before: View, after: View) -> None:
         assert new >= old
         if new == old:
             assert RANK[new_state] >= RANK[old_state]
-        if old_state is not new_state and RANK[old_state] == RANK[new_state]:
-            raise AssertionError(f"{name} went from {old_state.name} to {new_state.name}")
+        assert (old_state, new_state) != (MemberState.LEFT, MemberState.DEAD), name
 
 
 @given(st.lists(PARTS | STATES, max_size=40))
+@example([encode(Dead(1, "n1", ME)), encode(Dead(1, "n1", "n1"))])  # the member's own word replaces a guess
 def test_messages_only_move_a_member_forward(heard):
     rig = Rig(members=["n1", "n2", "n3"])
     for claim in heard:
