@@ -14,6 +14,8 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.haproxy
 
+MAX_IN_FLIGHT = 20
+"""Four times the usual number. On a slow machine, more requests would starve a starting release."""
 BAD_RELEASES = {
     "crashes": ("--up-timeout=15s",),
     "never-starts": ("--up-timeout=15s",),
@@ -51,7 +53,7 @@ def deploy_everywhere(site: Site, release: str, *options: str) -> Rollout:
         counts.append(len(site.hosts_out()))
         return all(deploy.poll() is not None for deploy in deploys.values())
 
-    with site.load() as load:
+    with site.load(max_in_flight=MAX_IN_FLIGHT) as load:
         load.wait_for(100)  # the users get their cookies
         deploys = {host.name: host.deploy(release, *options) for host in site.hosts}
         began = time.monotonic()
