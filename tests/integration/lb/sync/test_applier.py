@@ -1,5 +1,6 @@
 """From a file to a worker that runs it, with a real HAProxy; and what happens when that does not work."""
 
+import math
 import os
 import signal
 from functools import partial
@@ -9,6 +10,7 @@ import pytest
 import trio
 
 from lb.demo.load import Load, LoadTarget
+from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
@@ -101,7 +103,10 @@ async def test_worker_with_something_else_is_reloaded(site: HAProxySite) -> None
         await runs(site, content)
 
 
-async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(site: HAProxySite) -> None:
+async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("lb.haproxy.sync.worker_monitor.RELOAD_TIME", math.inf)
     # Slow rounds, so that nothing but the drain itself can be at work.
     slow = ApplierSettings()
     old = site.content({"a": 1, "b": 2})
@@ -113,9 +118,11 @@ async def test_drained_servers_are_set_at_once_and_again_in_a_new_worker(site: H
 
         await eventually_async(only_a)
         await eventually_async(lambda: " a " in site.sockets.state_file.read_text())
-        site.haproxy.truncate_state_file()  # as with a configuration that loads no state file
-        await site.haproxy.master.reload(trio.current_time() + 20)
-        await eventually_async(only_a)
+        await site.haproxy.observer.next_view(IDLE_INTERVAL)
+        async with site.haproxy.observer._polling:  # the shared poll would notice the reload too, but later
+            site.haproxy.truncate_state_file()  # as with a configuration that loads no state file
+            await site.haproxy.master.reload(trio.current_time() + 20)
+            await eventually_async(only_a)
         applier._target.admin_states.drain(set())
 
         async def nobody() -> bool:

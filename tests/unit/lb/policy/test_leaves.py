@@ -560,6 +560,17 @@ def test_drained_server_that_has_just_returned_is_preferred_to_one_that_is_down(
     assert lb.draining == {"web-2"}
 
 
+def test_server_that_haproxy_still_shows_as_drained_does_not_replace_the_last_server():
+    lb = Balancer("web-1", "web-2")
+    lb.advance(10.0)
+    lb.healths["web-2"] = Health.DRAINED
+    lb.drain("web-1")
+    assert lb.draining == set()
+    del lb.healths["web-2"]
+    lb.poll()
+    assert lb.draining == {"web-1"}
+
+
 # --- servers of weight 0
 
 
