@@ -110,22 +110,23 @@ class WebSockets:
     """Keeps a few WebSockets open, replaces the oldest, and sends messages on them in turn."""
 
     def __init__(self) -> None:
-        self._idle: list[tuple[str, trio.abc.Stream, WSConnection]] = []
+        self._idle: list[tuple[str, float, trio.abc.Stream, WSConnection]] = []
 
     async def open(self, load: Load, exchange: Exchange) -> None:
         stream, socket = await load.connect(exchange, HTTP_PORT), WSConnection(ConnectionType.CLIENT)
         await stream.send_all(socket.send(Request(host=HOST_NAME, target="/")))
         if not isinstance(event := await self._next_event(stream, socket), AcceptConnection):
             raise LostError(str(event.status_code))
+        exchange.connected = exchange.sent
         await self._ask(exchange, stream, socket)
         if len(self._idle) > OPEN_WEB_SOCKETS:
-            load.close(self._idle.pop(0)[1])
+            load.close(self._idle.pop(0)[2])
 
     async def send_message(self, load: Load, exchange: Exchange) -> None:
         if not self._idle:
             await self.open(load, exchange)
             return
-        exchange.server, stream, socket = self._idle.pop(0)
+        exchange.server, exchange.connected, stream, socket = self._idle.pop(0)
         await self._ask(exchange, stream, socket)
 
     async def _ask(self, exchange: Exchange, stream: trio.abc.Stream, socket: WSConnection) -> None:
@@ -133,7 +134,7 @@ class WebSockets:
         if not isinstance(event := await self._next_event(stream, socket), TextMessage):
             raise LostError("closed")
         exchange.server = event.data
-        self._idle.append((exchange.server, stream, socket))
+        self._idle.append((exchange.server, exchange.connected, stream, socket))
 
     async def _next_event(self, stream: trio.abc.Stream, socket: WSConnection):
         while (event := next(socket.events(), None)) is None:

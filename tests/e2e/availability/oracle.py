@@ -20,7 +20,7 @@ REACTION_TIME = 4.0
 DETECTION_TIME = 1.0
 """Seconds for which a crash may go undetected. A server that leaves then may not know it is the last."""
 IDLE_TIME = 1.0
-"""Seconds until a long-lived connection is used again, which is when a client notices that it closed."""
+"""Seconds before a request in which its long-lived connection may have ended, if its age is not known."""
 CLOSE_TIME = 0.2
 """Seconds that the kernel may need to close the connections of a process that was killed."""
 
@@ -95,13 +95,12 @@ class Record:
         pool = pool_of(failure)
         start, end = failure.sent, failure.ended
         is_long_lived = failure.kind in LONG_LIVED and bool(failure.server)
-        silent = IDLE_TIME if is_long_lived else 0.0
+        connected = min(start - IDLE_TIME if is_long_lived else start, failure.connected)
         up = [span for span in self.up if span.pool == pool]
-        if any(span.touches(min(start - silent, failure.connected), end) for span in self.away):
+        if any(span.touches(connected, end) for span in self.away):
             return "HAProxy was stopped meanwhile"
         if is_long_lived and any(
-            span.server == failure.server and start - silent <= span.until <= end + CLOSE_TIME
-            for span in self.up
+            span.server == failure.server and connected <= span.until <= end + CLOSE_TIME for span in self.up
         ):
             return "the connection ended with its server"
         deaths = [span.until for span in up if span.killed and span.until <= end]

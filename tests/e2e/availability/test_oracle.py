@@ -73,6 +73,15 @@ def test_long_connection_may_close_only_when_its_server_stops() -> None:
     assert not record.excuse(told)
 
 
+@pytest.mark.parametrize(("connected", "is_excused"), [(NOON - 12, True), (NOON - 8, False)])
+def test_idle_connection_is_lost_only_if_it_is_older_than_haproxy(connected: float, is_excused: bool) -> None:
+    record = site("a")
+    record.away.append(Span("", "", NOON - 10, NOON - 9))
+    message = failed("web socket, message", server="a")
+    message.connected = connected
+    assert bool(record.excuse(message)) is is_excused
+
+
 @pytest.mark.parametrize(("joined", "is_faulty"), [(REACTION_TIME + 1, True), (REACTION_TIME - 1, False)])
 def test_after_a_crash_a_new_server_needs_time_to_be_noticed(joined: float, is_faulty: bool) -> None:
     record = site("a")
