@@ -222,8 +222,10 @@ class HungServerFailover:
         if self._hung and now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
             await self._release_recovered({name: servers[name] for name in self._hung}, stats)
-        with_substitute = await offload(len(stats), _working_backends, stats, {*stalled, *self._hung})
-        replaceable = [name for name in stalled.keys() - self._hung if name.backend in with_substitute]
+        replaceable = list(stalled.keys() - self._hung)
+        if replaceable:
+            with_substitute = await offload(len(stats), _working_backends, stats, {*stalled, *self._hung})
+            replaceable = [name for name in replaceable if name.backend in with_substitute]
         node = agent.driver.node
         suspected = {
             name: servers[name]
