@@ -183,7 +183,8 @@ def test_top_status_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
     started = int(time.time() - 3 * 3600) * 1000
     agent.run("tags", "--set", f"hold.a=deploy running {started} 1 shop")
     running = agent.run("doctor")
-    assert "warning: hold" not in running.stdout  # the exit code also shows the delays of a busy machine
+    assert "warning: hold" not in running.stdout
+    assert running.returncode == int("warning: delay: " in running.stdout)  # a busy machine causes delays
     assert "web-1: deploy of shop: running its command (started 3 h ago)" in running.stdout
     assert "run on web-1: gossip undrain --force --service shop" in running.stdout
     agent.run("tags", "--set", f"hold.a=deploy failed {started} 1 shop")
