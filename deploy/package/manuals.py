@@ -9,7 +9,7 @@ from click_man.core import generate_man_page
 
 from gossip.cli.commands import cli as gossip
 from gossip.cli.help import DocumentedCommand
-from lb.cli import cli as gossip_lb
+from lb.cli.program import cli as gossip_lb
 
 PROGRAMS = {"gossip": gossip, "gossip-lb": gossip_lb}
 MAX_SUMMARY = 200

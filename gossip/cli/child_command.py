@@ -20,10 +20,9 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 
 from gossip.backoff import Backoff
+from gossip.cli.process import SIGNALLED
 from gossip.errors import os_reason
 
-SIGNALLED = 128
-"""What a shell adds to the number of the signal that ended a command."""
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""
 PR_SET_CHILD_SUBREAPER = 36

@@ -13,8 +13,9 @@ from types import FrameType
 from typing import TypeVar
 
 from gossip.cli import service_probe
-from gossip.cli.child_command import SIGNALLED, ChildCommand, is_output_closed
+from gossip.cli.child_command import ChildCommand, is_output_closed
 from gossip.cli.output import report_progress
+from gossip.cli.process import SIGNALLED
 from gossip.drain.holds import owner_event
 from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.drain.outcome import NOT_CONFIRMED

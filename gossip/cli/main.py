@@ -3,11 +3,7 @@
 import sys
 from collections.abc import Sequence
 
-from gossip.cli.commands import COMMANDS, cli
 from gossip.cli.process import run_in_process
-from gossip.cli.program import run_program
-
-__all__ = ["COMMANDS", "cli", "main", "run"]
 
 PROGRAM = "gossip"
 
@@ -19,4 +15,7 @@ def main() -> int:
 
 def run(args: Sequence[str]) -> int:
     """Run the command line `args` and return its exit code."""
+    from gossip.cli.commands import cli
+    from gossip.cli.program import run_program
+
     return run_program(cli, PROGRAM, args)

@@ -1,21 +1,28 @@
-"""Prepares the process for a command: its standard descriptors, its output encoding and a fast exit."""
+"""Prepares the process for a command: SIGTERM, standard descriptors, output encoding and a fast exit."""
 
 import errno
 import gc
 import os
 import select
+import signal
 import sys
 from collections.abc import Callable
 from io import TextIOWrapper
 
 INTERRUPTED = 130
 """Exit code after Ctrl-C."""
+SIGNALLED = 128
+"""What a shell adds to the number of the signal that ended a command."""
 UNSUPPORTED_SYSTEM = 2
 """Exit code on an unsupported system. As with an invalid setting, restarting the program does not help."""
 
 
 def run_in_process(run: Callable[[], int]) -> int:
-    """Call `run` as the main function of this process, and return its exit code."""
+    """Call `run` as the main function of this process, and return its exit code.
+
+    Leave slow imports to `run`, so that a SIGTERM during those imports ends the process.
+    """
+    _exit_on_sigterm_as_pid_1()
     _fill_closed_descriptors()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, TextIOWrapper):
@@ -26,6 +33,16 @@ def run_in_process(run: Callable[[], int]) -> int:
     # Skip the garbage collections at exit. They take an eighth of a short command's run time.
     gc.freeze()
     return code
+
+
+def _exit_on_sigterm_as_pid_1() -> None:
+    """Make SIGTERM end a container's first process, until a command installs its own handler.
+
+    Linux discards a signal for which PID 1 has no handler. An agent that was stopped while it started would
+    join the cluster, and then be killed without leaving.
+    """
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(SIGNALLED + number))
 
 
 def _discard_unwritable_errors() -> None:

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import click
 
-from gossip.cli.process import INTERRUPTED, run_in_process, run_on_linux
+from gossip.cli.process import INTERRUPTED
 from gossip.errors import (
     CommandFailedError,
     ConfigError,
@@ -53,11 +53,6 @@ def version_option(show: Callable[[], None]) -> Callable[[_Decorated], _Decorate
         callback=show_and_exit,
         help="Show the version and exit.",
     )
-
-
-def run_process(command: click.Command, name: str) -> int:
-    """Run the command line of this process, for a program that needs Linux, and return its exit code."""
-    return run_in_process(lambda: run_on_linux(name, lambda: run_program(command, name, sys.argv[1:])))
 
 
 def run_program(command: click.Command, name: str, args: Sequence[str]) -> int:

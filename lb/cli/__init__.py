@@ -1,12 +1,23 @@
-"""The `gossip-lb` command line. `lb.cli.program` defines the commands."""
+"""The entry point of ``gossip-lb``. The commands are in `lb.cli.program`."""
 
-from typing import TYPE_CHECKING
+import sys
+from collections.abc import Sequence
 
-from gossip._lazy import forward
+from gossip.cli.process import run_in_process, run_on_linux
 
-if TYPE_CHECKING:
-    from lb.cli.program import cli, main, run
+PROGRAM = "gossip-lb"
 
-__all__ = ["cli", "main", "run"]
 
-__getattr__ = forward(__name__, dict.fromkeys(__all__, "lb.cli.program"))
+def main(args: Sequence[str] | None = None) -> int:
+    """Run `args`, or this process's command line if `args` is None, and return the exit code."""
+    if args is not None:
+        return run(args)
+    return run_in_process(lambda: run_on_linux(PROGRAM, lambda: run(sys.argv[1:])))
+
+
+def run(args: Sequence[str]) -> int:
+    """Run the command line `args` and return its exit code."""
+    from gossip.cli.program import run_program
+    from lb.cli.program import cli
+
+    return run_program(cli, PROGRAM, args)

@@ -13,7 +13,7 @@ from gossip.cli.commands.completion import completion
 from gossip.cli.finite_range import FiniteRange
 from gossip.cli.go_flags import SerfCommand, SerfGroup
 from gossip.cli.help import documented
-from gossip.cli.program import DONE, run_process, run_program, version_option
+from gossip.cli.program import DONE, version_option
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
@@ -37,8 +37,6 @@ from lb.cli.help import (
 
 if TYPE_CHECKING:
     from gossip.sim.plugins import Riders
-
-PROGRAM = "gossip-lb"
 
 
 def _lb_flags(shown: Collection[str] | None = None) -> Iterable[click.Parameter]:
@@ -287,13 +285,3 @@ def _split(flags: dict[str, object]) -> tuple[dict[str, object], dict[str, objec
         {key: value for key, value in flags.items() if key not in lb_keys},
         {key: value for key, value in flags.items() if key in lb_keys},
     )
-
-
-def main(args: Sequence[str] | None = None) -> int:
-    """Run `args`, or this process's command line if `args` is None, and return the exit code."""
-    return run_process(cli, PROGRAM) if args is None else run(args)
-
-
-def run(args: Sequence[str]) -> int:
-    """Run the command line `args` and return its exit code."""
-    return run_program(cli, PROGRAM, args)

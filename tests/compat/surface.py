@@ -75,8 +75,8 @@ VARIABLE = re.compile(r"(GOSSIP|SERF|LB|NOTIFY|NO)_[A-Z_]*")
 
 def commands() -> dict[str, object]:
     """Return every command of both programs, with its arguments and all spellings of its flags."""
-    from gossip.cli.main import cli as agent_commands
-    from lb.cli import cli as balancer_commands
+    from gossip.cli.commands import cli as agent_commands
+    from lb.cli.program import cli as balancer_commands
 
     programs = (("gossip", agent_commands), ("gossip-lb", balancer_commands))
     return {path: _flags(found) for name, top in programs for path, found in every_command(name, top)}

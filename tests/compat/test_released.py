@@ -13,9 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip.cli.main import cli, run
-from lb.cli import cli as balancer
+from gossip.cli.commands import cli
+from gossip.cli.main import run
 from lb.cli import run as run_balancer
+from lb.cli.program import cli as balancer
 from tests.compat import surface
 
 HERE = Path(__file__).parent

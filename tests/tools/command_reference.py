@@ -13,7 +13,7 @@ from gossip.cli.commands import cli as gossip
 from gossip.cli.help import COMMON_EXIT_CODES, DocumentedCommand, DocumentedGroup
 from gossip.cli.settings_flags import SettingsCommand
 from gossip.settings.setting import settings_of
-from lb.cli import cli as gossip_lb
+from lb.cli.program import cli as gossip_lb
 from lb.config import LbConfig
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "commands.md"

@@ -41,6 +41,8 @@ def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
         web, agent = site.container("web-1"), site.container("web-1-agent")
         docker("restart", "-t", "5", web.id)
         eventually(lambda: "address lost" in agent.logs, 30, "the sidecar notices")
+        # HAProxy's health check passes before the sidecar is back.
+        eventually(lambda: "msg=joined" in agent.logs.partition("address lost")[2], 60, "the sidecar rejoins")
         eventually(lambda: serves(site, "web-1", "web-2"), 60, "both serve again")
         assert agent.inspect()["RestartCount"] >= 1
         with requests(site.address(), 50.0) as tally:

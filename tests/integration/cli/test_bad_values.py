@@ -9,7 +9,9 @@ from itertools import cycle
 import click
 import pytest
 
+from gossip.cli.commands import cli as gossip_cli
 from gossip.cli.program import MAX_ERROR_LENGTH
+from lb.cli.program import cli as lb_cli
 from tests.integration.cli.programs import PROGRAMS
 
 DIGITS = "9" * 5000
@@ -44,8 +46,8 @@ def commands(command, context, path=()):
 
 COMMANDS = [
     (name, *found)
-    for name, module in PROGRAMS.items()
-    for found in commands(module.cli, click.Context(module.cli, **module.cli.context_settings))
+    for name, cli in (("gossip", gossip_cli), ("gossip-lb", lb_cli))
+    for found in commands(cli, click.Context(cli, **cli.context_settings))
 ]
 
 

@@ -8,7 +8,8 @@ from threading import Thread
 
 import pytest
 
-from gossip.cli.main import COMMANDS, run
+from gossip.cli.commands import COMMANDS
+from gossip.cli.main import run
 from gossip.ipc.bodies import (
     ForceLeave,
     JoinCount,

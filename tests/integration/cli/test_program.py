@@ -63,6 +63,18 @@ def test_a_closed_output_is_one_line(name, words):
     assert (done.returncode, done.stderr.decode()) == (1, f"{name}: cannot write the output: it is closed\n")
 
 
+@pytest.mark.needs("netns")
+def test_pid_1_exits_on_a_sigterm_that_arrives_while_it_starts(name, tmp_path):
+    # `docker stop` arrives during the program's first slow import.
+    (tmp_path / "click.py").write_text(
+        "import os\nos.kill(os.getpid(), 15)\nraise SystemExit('SIGTERM was ignored')"
+    )
+    command = ["unshare", "--pid", "--fork", sys.executable, "-m", MODULES[name], "--version"]
+    environment = os.environ | {"PYTHONPATH": str(tmp_path)}
+    done = subprocess.run(command, env=environment, capture_output=True, timeout=30, check=False)
+    assert (done.returncode, done.stderr) == (143, b"")
+
+
 def test_closed_stderr_does_not_affect_stdout(name):
     done = shell_outcome(name, "--version", "2>&- <&-")
     assert done.returncode == 0

@@ -19,7 +19,8 @@ from click.testing import CliRunner
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.cli.main import cli, run
+from gossip.cli.commands import cli
+from gossip.cli.main import run
 from gossip.errors import GossipError
 from gossip.recording.framing import pack_row
 from gossip.recording.recording import decode_recording, encode_recording

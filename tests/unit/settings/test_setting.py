@@ -8,7 +8,7 @@ import pytest
 from gossip.agent.config.settings import AgentConfig
 from gossip.cli.settings_flags import setting_flags
 from gossip.settings.setting import Serf, live_settings, settings_of
-from lb.cli import cli
+from lb.cli.program import cli
 from lb.config import LbConfig
 
 BOTH = [*settings_of(AgentConfig).values(), *settings_of(LbConfig).values()]
