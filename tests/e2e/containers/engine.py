@@ -8,6 +8,7 @@ import os
 import shutil
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -21,6 +22,7 @@ BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
 PROJECT_LABEL = "com.docker.compose.project"
 COMMAND_TIMEOUT = 60.0
 BUILD_TIMEOUT = 600.0
+SHOWN_LOG_LINES = 300
 
 Address = tuple[str, int]
 """Host and port."""
@@ -217,7 +219,18 @@ class ComposeSite:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.remove()
+        try:
+            self._show_logs()
+        finally:
+            self.remove()
+
+    def _show_logs(self) -> None:
+        """Write the end of each container's log to standard output, which pytest shows for a failed test."""
+        label = f"label={PROJECT_LABEL}={self.name}"
+        for row in docker("ps", "-a", "--filter", label, "--format", "{{.ID}} {{.Names}}").splitlines():
+            identity, name = row.split()
+            last_lines = Container(identity).logs.splitlines()[-SHOWN_LOG_LINES:]
+            sys.stdout.write("\n".join([f"--- log of {name}", *last_lines, ""]))
 
     def compose(self, *arguments: str, timeout: float = 120.0) -> str:
         """Run Compose on this project."""

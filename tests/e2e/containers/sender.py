@@ -7,6 +7,7 @@ import json
 import signal
 import sys
 from functools import partial
+from math import ceil
 from random import Random
 
 import trio
@@ -15,13 +16,21 @@ from lb.demo.load import Load, LoadTarget
 
 CLIENTS = 10
 """The number of keep-alive clients. They send often, because an idle connection may be closed at any time."""
+NEW_CONNECTION_PAUSE = 0.5
+"""Mean seconds between the requests of a client that opens a new connection for each request."""
 
 
 async def send(load: Load, rate: float) -> None:
-    """Send `rate` requests per second, half of them on new connections, until `load` stops."""
+    """Send `rate` requests per second, half of them on new connections, until `load` stops.
+
+    Each client waits for its response. The containers share the machine's CPU, so a fixed rate could overflow
+    the listen queues of the running servers while other containers start.
+    """
     rng = Random(1)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(load.run_open_loop, rate / 2, 1.0, rng)
+        for _ in range(ceil(rate / 2 * NEW_CONNECTION_PAUSE)):
+            think = partial(rng.expovariate, 1 / NEW_CONNECTION_PAUSE)
+            nursery.start_soon(partial(load.run_client, keep_alive=False, think=think))
         for _ in range(CLIENTS):
             think = partial(rng.expovariate, rate / 2 / CLIENTS)
             nursery.start_soon(partial(load.run_client, keep_alive=True, think=think))
