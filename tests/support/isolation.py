@@ -1,5 +1,6 @@
 """Keeps tests that run at the same time apart."""
 
+import atexit
 import ctypes
 import fcntl
 import socket
@@ -9,8 +10,6 @@ from random import SystemRandom
 
 CLONE_NEWNET = 0x40000000  # <linux/sched.h>
 SIOCSIFFLAGS, IFF_UP = 0x8914, 0x1  # <linux/sockios.h>, <linux/if.h>
-
-_reservations: list[socket.socket] = []
 
 
 def enter_private_network() -> None:
@@ -27,7 +26,7 @@ def free_block() -> str:
     namespace. The generator is not Python's shared one, because Hypothesis seeds that alike in all processes.
     """
     reservation, generator = socket.socket(socket.AF_UNIX), SystemRandom()
-    _reservations.append(reservation)
+    atexit.register(reservation.close)
     while True:
         block = f"127.{generator.randrange(64, 128)}.{generator.randrange(1, 255)}"
         with suppress(OSError):
