@@ -33,7 +33,7 @@ test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd,
 	@$(TOGETHER) --output-sync coverage haproxy-versions images package system-tests
 	@$(MAKE) --no-print-directory site-tests
 
-soak: $(VENV)/compiled system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (hours)
+soak: $(VENV)/compiled system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (two hours)
 	@$(TOGETHER) soak-containers soak-processes soak-computing
 
 fmt: $(VENV)/ready  ## format the code and sort the imports

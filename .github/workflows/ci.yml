@@ -42,4 +42,6 @@ jobs:
       - run: .ci/run
 
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-        run: tests/tools/apt_install.sh openssh-server pssh && make soak REQUIRE=--require-programs
+        run: |
+          tests/tools/apt_install.sh openssh-server pssh podman catatonit netavark aardvark-dns
+          make soak REQUIRE=--require-programs

@@ -1,6 +1,5 @@
 """Runs the pods of deploy/kubernetes under Podman. They must serve requests, and leave before they stop."""
 
-import os
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -12,7 +11,13 @@ from tests.e2e.containers.engine import ComposeSite, Images
 from tests.e2e.containers.podman import Podman, podman, pods
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
+# Pods need the distribution's Podman, because conda-forge's build lacks catatonit and aardvark-dns.
+pytestmark = [
+    pytest.mark.docker,
+    pytest.mark.soak,
+    pytest.mark.needs("root", "podman", "catatonit"),
+    pytest.mark.timeout(900),
+]
 
 RPC = "unix:/run/gossip/rpc.sock"
 GET = "import urllib.request as request; print(request.urlopen('http://haproxy-0:8080/', timeout=2).status)"
@@ -20,8 +25,7 @@ GET = "import urllib.request as request; print(request.urlopen('http://haproxy-0
 
 @pytest.fixture
 def player(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Podman]:
-    if os.geteuid() != 0 or not (program := shutil.which("podman")):
-        pytest.skip("podman IS NOT INSTALLED, or not for root: apt-get install podman netavark aardvark-dns")
+    program = shutil.which("podman")
     images.build("agent")
     # Do not use tmp_path, because the socket paths would be too long.
     with (
