@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from gossip.drain.hold_query import Counters
-from gossip.drain.holds import Hold, Phase, holds_in
+from gossip.drain.holds import Hold, Kind, Phase, holds_in
 from gossip.drain.releases import releases_in
 from gossip.drain.soak import is_clearly_worse
 from gossip.drain.turns import Condition, deploy_limit
@@ -153,8 +153,10 @@ class Snapshot:
                 conditions.append(Condition.HEALTHY)
         release = release_of(backend, member.tags, config)
         if not servers:
-            has_lost_servers = bool(failed) or (is_judged and bool(release))
-            conditions.append(Condition.OUT if has_lost_servers else Condition.HEALTHY)
+            # During a drain, the operator may stop the service or restart the agent.
+            is_drained = any(hold.kind is Kind.DRAIN for hold in holds)
+            should_serve = bool(release) and is_judged and not is_drained
+            conditions.append(Condition.OUT if failed or should_serve else Condition.HEALTHY)
         condition = _combined(conditions)
         responses = sum(recent.values(), Responses())
         return Host(

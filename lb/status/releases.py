@@ -6,12 +6,14 @@ from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.health_query import HealthLine, Severity
+from gossip.drain.releases import deploy_tags
 from lb.policy.holds import release_of
 from lb.status.backends import MAX_NAMES, counted, named
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
+    from gossip.serf.members import SerfMember
     from lb.drain.backend_hosts import StoppedRelease
     from lb.policy.reconciler import Reconciler
 
@@ -43,6 +45,11 @@ def count_releases(decisions: Reconciler) -> list[BackendReleases]:
         member = decisions.member(name)
         found[backend]["" if member is None else release_of(backend, member.tags, decisions.config)] += 1
     return [_without_unnamed(backend, counts) for backend, counts in found.items() if any(counts)]
+
+
+def has_deploy_tags(members: Iterable[SerfMember]) -> bool:
+    """Return whether any member names a release or has a hold. Otherwise, no release can be stopped."""
+    return any(deploy_tags(member.tags) for member in members)
 
 
 def stopped_line(stopped: StoppedRelease) -> HealthLine:

@@ -43,7 +43,7 @@ from lb.status.certificates import CertificateReport, certificate_metrics, certi
 from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
 from lb.status.outages import OutageEvent, OutageKind, Outages
 from lb.status.recent_changes import ChangeHistory
-from lb.status.releases import BackendReleases, count_releases, stopped_line
+from lb.status.releases import BackendReleases, count_releases, has_deploy_tags, stopped_line
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
 from lb.status.server_rows import ServerRows, error_fields
 
@@ -329,11 +329,15 @@ class StatusReporter:
         """Return the named releases of each backend, and the releases whose deploys are rejected."""
         decisions = self._controller.decisions
         releases = await offload(len(decisions.plan.servers), count_releases, decisions)
+        # `releases` leaves out the hosts without servers, but those hosts can stop a release too.
+        members = decisions.members()
+        if not await offload(len(members), has_deploy_tags, members):
+            return releases, []
         snapshot = Snapshot(decisions, view.servers, self._observer.error_rates, trio.current_time())
         stopped: list[StoppedRelease] = []
-        for each in releases:
+        for backend in self._backend_names():
             await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds
-            stopped += snapshot.backend(each.backend).stopped_releases()
+            stopped += snapshot.backend(backend).stopped_releases()
         return releases, stopped
 
     def _rows(self, view: WorkerView) -> ServerRows:

@@ -46,3 +46,18 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
             assert "web-2: deploy of web (v42): failed: the command exited with 7" in text
         assert metric(balancer, 'gossip_lb_release_hosts{backend="web",release="v42"}') == 1
         assert metric(balancer, 'gossip_lb_backend_stopped_releases{backend="web"}') == 1
+
+
+def test_status_and_deploy_agree_on_the_release_of_a_host_without_servers(tmp_path, capsys):
+    def stopped_releases() -> list[str]:
+        return [each["release"] for each in operator.status()["stopped_releases"]]
+
+    with Site(tmp_path) as site:
+        operator = CliRunner(site.add_balancer().config, capsys)
+        host, other, _ = site.add_hosts(3, application=STATIC)
+        site.wait_until_idle()
+        # An agent withdraws the service in this way when its container has died.
+        assert host.gossip("tags", "--set", "rel.web=v42", "--delete", "svc.web").returncode == 0
+        eventually(lambda: len(operator.status()["servers"]) == 2, TIMEOUT, "the server's removal")
+        assert "v42 has taken out web-1" in other.gossip("deploy", "--release=v42", "true").stderr
+        assert stopped_releases() == ["v42"]

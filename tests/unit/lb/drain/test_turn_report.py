@@ -337,6 +337,30 @@ def test_a_release_whose_container_was_withdrawn_is_stopped_and_delays_no_other_
     assert lasting_turn(balancer, "b", V2).verdict is CANCELLED
 
 
+@pytest.mark.parametrize(
+    ("tags", "target"),
+    [
+        ({"out.web": "80", "rel.web": "v2"}, "web"),
+        ({"rel.web": "v2"}, "web"),
+        ({"rel.web": "v2"}, "web=80"),
+    ],
+    ids=["agent restarted", "container stopped", "only instance stopped"],
+)
+def test_a_drained_host_without_servers_does_not_stop_its_release(tags, target):
+    balancer = Balancer(3, {"a": tags})
+    balancer.hold("a", Phase.RUNNING, targets=(target,), kind=Kind.DRAIN)
+    assert lasting_turn(balancer, "b", V2).verdict is YES
+    assert balancer.stopped_releases() == []
+
+
+def test_a_drain_does_not_hide_a_failed_deploy():
+    balancer = Balancer(3, {"a": {"rel.web": "v2"}})
+    fail_deploy(balancer, "a", "f:v2")
+    balancer.hold("a", Phase.RUNNING, kind=Kind.DRAIN)
+    assert balancer.turn("b", V2).verdict is CANCELLED
+    assert balancer.stopped_releases() == [StoppedRelease("web", "v2", ("a",))]
+
+
 def test_a_host_that_fails_some_requests_does_not_get_a_stopped_release():
     balancer = Balancer()
     fail_deploy(balancer, "a", "f:v2")
