@@ -91,6 +91,7 @@ def cli() -> None:
     exit_codes={
         0: "gossip-lb left the cluster.",
         1: "gossip-lb failed, or stopped without leaving the cluster.",
+        3: "The host no longer has the advertised address. Restart gossip-lb.",
     },
     option_groups=RUN_OPTIONS,
     common_options=COMMON_RUN_OPTIONS,

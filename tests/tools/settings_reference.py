@@ -26,7 +26,9 @@ only in a file. The variables `GOSSIP_CONFIG_FILE` and `GOSSIP_LB_CONFIG` stand 
 `--lb-config`. Without them, `agent.toml` or `lb.toml` is read from the directory `GOSSIP_SETTINGS_DIR`,
 which the services and images set to `/etc/gossip`.
 
-The name of a flag is also accepted as the key and in the variable. For example, `--node` is `node` or
+The name of a setting's flag is also accepted as the key and in the variable, with `_` in place of `-`. This
+does not apply to an opposite flag, such as `--no-docker`. The value has the same type under both names.
+For example, `--node` is `node` or
 `node_name` in a TOML file, and `GOSSIP_NODE` or `GOSSIP_NODE_NAME`. It is an error to give the two names
 different values in one file, or in the environment. Versions before 0.2.0 accept only the key in the tables
 below. In `[lb]`, write `backends` instead of `backend` if the file has `[lb.backend.NAME]` tables.
@@ -74,7 +76,8 @@ These settings apply to `gossip-lb run`, `gossip-lb check` and `gossip-lb stop-h
 ABSENT = """
 ## Unsupported Serf settings
 
-The agent rejects these Serf keys and flags with a one-line error, unless the key's value is empty or `false`.
+The agent rejects these Serf keys and flags with a one-line error. A JSON file may have such a key if its
+value is empty or `false`.
 For monitoring, set `--http` and scrape the [Prometheus metrics](../howto/watch-a-cluster.md) at `/metrics`.
 
 | Serf | use instead |

@@ -61,6 +61,7 @@ def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
     exit_codes={
         0: "The agent left the cluster.",
         1: "The agent failed, or stopped without leaving the cluster.",
+        3: "The host no longer has the advertised address. Restart the agent.",
     },
     option_groups={**CLUSTER_OPTIONS, **OTHER_AGENT_OPTIONS},
     common_options=COMMON_AGENT_OPTIONS,

@@ -28,7 +28,7 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     has noticed in the last ten minutes, such as mismatched keys, duplicate names or a stalled process. The
     check takes a few seconds if something is wrong.
 
-    The deploys and drains of all members are listed too. Only a failed deploy counts as a problem.
+    Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
     """
     unsupported = "does not support 'doctor': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:
