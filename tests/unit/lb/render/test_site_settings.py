@@ -4,7 +4,7 @@ import socket
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
@@ -66,6 +66,14 @@ def structure(content: bytes) -> list[tuple[str, ...]]:
     return [(*line.split()[:1], *(each for each in line if each in SPECIAL)) for line in lines]
 
 
+def without_bind_options(content: bytes, listen: str) -> bytes:
+    """Remove the options of `listen` from the end of the HTTPS bind line. They are HAProxy's own syntax."""
+    _, space, options = listen.strip().partition(" ")
+    suffix = (space + options).encode()
+    lines = content.split(b"\n")
+    return b"\n".join(line.removesuffix(suffix) if b" ssl crt-list " in line else line for line in lines)
+
+
 def overrides(values: dict[str, str]) -> dict[str, object]:
     return {
         "backend": {"web": {key: values[key] for key in VALID}},
@@ -83,6 +91,8 @@ ALL_VALUES = VALID | {"listen": ":443", "thumbprint": "t" * 43, "proxy": "fd00::
 
 
 @given(st.sampled_from(sorted(ALL_VALUES)), insertions, st.integers(0, 45))
+@example("listen", " ", 2)
+@example("listen", " a\na", 4)
 def test_a_value_is_rejected_or_adds_no_syntax(key: str, insertion: str, position: int) -> None:
     values = ALL_VALUES | {key: ALL_VALUES[key][:position] + insertion + ALL_VALUES[key][position:]}
     try:
@@ -92,7 +102,7 @@ def test_a_value_is_rejected_or_adds_no_syntax(key: str, insertion: str, positio
     valid = load_lb_config(overrides(ALL_VALUES), None, {})
     # An invalid name in a certificate is left out.
     expected = [structure(render(valid, names)) for names in (("a.example", "b.example"), ("a.example",))]
-    assert structure(content) in expected
+    assert structure(without_bind_options(content, values["listen"])) in expected
 
 
 @given(st.sampled_from(("", "backend x", "timeout queue 5s")), insertions, st.sampled_from(("", "listen x")))
