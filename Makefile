@@ -34,7 +34,7 @@ test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd,
 	@$(MAKE) --no-print-directory site-tests
 
 soak: $(VENV)/compiled system-peers page-peers images package  ## all long tests, random examples and 1,000 seeds (two hours)
-	@$(TOGETHER) soak-containers soak-processes soak-computing
+	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
 	$(BIN)/ruff check -q --select I --fix .
@@ -85,11 +85,14 @@ haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the
 .haproxy/%/haproxy: tests/tools/other_haproxy.sh | system-peers
 	tests/tools/other_haproxy.sh $* $(@D)
 
-.PHONY: soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
 
 # The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
 # CPU time that is left.
 IN_TURN := --no-print-directory --jobs=1 --keep-going
+
+soak-together:
+	@$(TOGETHER) soak-containers soak-processes soak-computing
 
 soak-processes:
 	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy
@@ -108,8 +111,14 @@ SOAK = $(PYTEST) -m soak --timeout 3600 --durations 20
 soak-containers: build/released/dist
 	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
 
+# These sites run alone. Linux may give each of their processes as much CPU time as all containers together.
+TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts_at_once.py
+
+soak-ten-hosts:
+	$(SOAK) $(TEN_HOSTS)
+
 soak-tests:
-	$(SOAK) --ignore tests/e2e/containers
+	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600
