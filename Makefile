@@ -67,9 +67,13 @@ coverage: $(VENV)/ready peers  ## check that the unit tests of each deciding mod
 system-tests: $(VENV)/compiled system-peers
 	$(PYTEST) $(BY_FILE) -n 4 -m 'system and not soak' --ignore tests/e2e
 
+REFERENCE_SITE := tests/e2e/containers/test_reference_site.py
+
 # These tests count the requests that a site loses while it changes, so nothing else runs beside them.
+# The reference site runs alone, because keepalived moves the address away from a host that is starved of CPU.
 site-tests: $(VENV)/ready system-peers
-	$(PYTEST) $(BY_FILE) -n 3 --durations 10 -m 'system and not soak' tests/e2e
+	$(PYTEST) -m 'system and not soak' $(REFERENCE_SITE)
+	$(PYTEST) $(BY_FILE) -n 3 --durations 10 -m 'system and not soak' tests/e2e --ignore $(REFERENCE_SITE)
 
 images: system-peers
 	$(PYTHON) -m tests.e2e.containers.build

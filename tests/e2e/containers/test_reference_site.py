@@ -122,7 +122,14 @@ def measure_failure(site: ReferenceSite, address: str, fail: Callable[[], object
         load.wait_for(RATE)
         fail()
         eventually(
-            lambda: not any(each.problem for each in load.wait_for(RATE)), what="requests succeed again"
+            lambda: not all(each.problem for each in load.wait_for(RATE)),
+            what=lambda: f"a request succeeds again: {load}",
+        )
+    # The load above keeps its rate to measure the outage. On a slow machine, that rate overloads the site.
+    with site.browser(address).load() as limited:
+        eventually(
+            lambda: not any(each.problem for each in limited.wait_for(RATE)),
+            what=lambda: f"all requests succeed again: {limited}",
         )
     ends = sorted(each.ended for each in load.exchanges if not each.problem)
     return (
