@@ -11,7 +11,7 @@ pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.timeout(300),
     pytest.mark.needs("history"),
-    pytest.mark.parametrize("commit", ["432d58f", "2a400aa"]),
+    pytest.mark.parametrize("commit", ["432d58f", "2a400aa", "e1f79a6"]),
 ]
 
 
@@ -38,4 +38,6 @@ def test_a_current_host_deploys_a_named_release_behind_a_released_balancer(site,
     flags = {"health-check": None, "stats-bind": None} if commit == "432d58f" else {}
     site.add_balancer(flags=flags, program=program_of(commit, tmp_path / "released", "lb"))
     host, _ = site.add_hosts(2)
-    assert "warning: lb-1: an earlier version" in deploy_under_load(site, host, "v2", "--release=v2")
+    log = deploy_under_load(site, host, "v2", "--release=v2")
+    knows_releases = commit == "e1f79a6"
+    assert ("warning: lb-1: an earlier version" in log) is not knows_releases

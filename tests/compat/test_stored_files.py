@@ -232,7 +232,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa"])
+@pytest.mark.parametrize("version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6"])
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)

@@ -12,7 +12,7 @@ from tests.support.load import Http, Traffic
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa")
+RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(180)]
@@ -39,14 +39,23 @@ def change_key(agent: Agent) -> None:
 
 
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second, third, fourth = (program_of(version, tmp_path / version) for version in RELEASED)
+    first, second, third, fourth, fifth = (program_of(version, tmp_path / version) for version in RELEASED)
     with agents(tmp_path) as cluster:
         running = [
             cluster.start(program, name, *options(tmp_path, name))
             for name, program in (("web-1", first), ("web-2", second))
         ]
         assert running[1].run("join", f"{running[0].host}:7946").returncode == 0
-        steps = [(OURS, 0), (third, 1), (first, 0), (OURS, 1), (fourth, 0), (OURS, 0), (second, 1)]
+        steps = [
+            (OURS, 0),
+            (third, 1),
+            (first, 0),
+            (OURS, 1),
+            (fourth, 0),
+            (OURS, 0),
+            (fifth, 1),
+            (second, 1),
+        ]
         for step, (program, number) in enumerate(steps):
             old, seed = running[number], running[number - 1]
             change_tags_and_query(old, running, step)
