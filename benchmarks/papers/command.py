@@ -41,7 +41,7 @@ def parse_options(parser: ArgumentParser, arguments: Sequence[str]) -> Namespace
     if not 1 <= options.jobs <= MAX_JOBS:
         parser.error(f"--jobs must be from 1 to {MAX_JOBS}, not {options.jobs}")
     if options.svg is not None and not is_available():
-        parser.error("--svg needs matplotlib: pip install --require-hashes -r requirements-bench.lock")
+        parser.error("--svg needs matplotlib: pip install --require-hashes -r requirements/bench.lock")
     if options.kept_only and options.keep is None:
         parser.error("--kept-only needs --keep with the directory of the saved results")
     if options.keep is not None:

@@ -62,7 +62,7 @@ def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
 def test_every_make_target_in_the_readme_exists() -> None:
     targets = re.findall(r"(?:^|`)make ([a-z-]+)", README.read_text(), re.MULTILINE)
     assert {"demo", "test", "bench"} <= set(targets)
-    makefile = (ROOT / "Makefile").read_text()
+    makefile = "".join(file.read_text() for file in (ROOT / "Makefile", *ROOT.glob("make/*.mk")))
     assert [target for target in targets if not re.search(rf"^{target}:", makefile, re.MULTILINE)] == []
 
 

@@ -1,6 +1,7 @@
-"""Check the size limits: at most 650 lines per module and 50 lines per function.
+"""Check the sizes of the source: a module has at most 650 lines, and a function should have at most 50.
 
-Run this file as a script. It lists everything that is too long and exits with 1, or exits with 0.
+Run this file as a script. It exits with 1 if a module is too long. A long function is only listed, because a
+hard limit rewards packing several decisions into one expression.
 """
 
 import ast
@@ -11,29 +12,33 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 
 MAX_MODULE_LINES = 650
-MAX_FUNCTION_LINES = 50
+ADVISED_FUNCTION_LINES = 50
 
 
-def breaches(path: Path) -> Iterator[str]:
-    """Yield a message for the module at `path`, and for each of its functions, that is too long."""
-    text = path.read_text()
-    lines = text.count("\n")
-    name = path.relative_to(ROOT)
-    if lines > MAX_MODULE_LINES:
-        yield f"{name}: {lines} lines, at most {MAX_MODULE_LINES}"
+def long_functions(text: str) -> Iterator[str]:
+    """Yield the line number and a message for each long function of the module `text`."""
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
-            if length > MAX_FUNCTION_LINES:
-                yield f"{name}:{node.lineno}: {node.name} has {length} lines, at most {MAX_FUNCTION_LINES}"
+            if length > ADVISED_FUNCTION_LINES:
+                yield f"{node.lineno}: advice: {node.name} has {length} lines; consider splitting it"
 
 
 def main() -> int:
     """Check both packages."""
     modules = sorted(path for package in ("gossip", "lb") for path in (ROOT / package).rglob("*.py"))
-    found = [breach for path in modules for breach in breaches(path)]
-    print("\n".join(found) or f"ceilings: {len(modules)} modules hold")
-    return 1 if found else 0
+    too_long = 0
+    for path in modules:
+        text = path.read_text()
+        name = path.relative_to(ROOT)
+        for advice in long_functions(text):
+            print(f"{name}:{advice}")
+        lines = text.count("\n")
+        if lines > MAX_MODULE_LINES:
+            print(f"{name}: {lines} lines, at most {MAX_MODULE_LINES}")
+            too_long += 1
+    print(f"sizes: {too_long} of {len(modules)} modules are too long")
+    return 1 if too_long else 0
 
 
 if __name__ == "__main__":

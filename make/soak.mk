@@ -1,0 +1,53 @@
+# The long tests. The Makefile includes this file.
+
+.PHONY: soak fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+
+soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (two hours)
+	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
+
+# The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
+# CPU time that is left.
+IN_TURN := --no-print-directory --jobs=1 --keep-going
+
+soak-together:
+	@$(TOGETHER) soak-containers soak-processes soak-computing
+
+soak-processes:
+	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy
+
+soak-computing:
+	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
+
+LAST_RELEASE := e1f79a6
+
+build/released/dist:
+	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
+	$(MAKE) -C $(@D) package
+
+SOAK = $(PYTEST) -m soak --timeout 3600 --durations 20
+
+soak-containers: build/released/dist
+	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
+
+# These sites run alone. Linux may give each of their processes as much CPU time as all containers together.
+TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts_at_once.py
+
+soak-ten-hosts:
+	$(SOAK) $(TEN_HOSTS)
+
+soak-tests:
+	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
+
+soak-properties:
+	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600
+
+soak-seeds:
+	$(BIN)/gossip sim swarm --seeds 0..999 --jobs 2
+	$(BIN)/gossip-lb sim swarm --seeds 0..999 --jobs 2
+
+soak-haproxy:
+	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
+
+fuzz: $(VENV)/ready  ## long: random bytes for every reader of bytes and files, FUZZ_SECONDS (60) for each
+	$(BIN)/pip install -q --require-hashes -r requirements/fuzz.lock
+	$(BIN)/python -m tests.fuzz
