@@ -3,6 +3,7 @@
     python -m benchmarks.mutation deliberate                    # the bugs in bugs.py, against tests and swarm
     python -m benchmarks.mutation random --count 200 --seed 1   # random mutants of gossip.swim
     python -m benchmarks.mutation random --package lb/policy    # random mutants of another package
+    python -m benchmarks.mutation omissions                     # dropped operands and missing resets
     python -m benchmarks.mutation ablation                      # disable each load balancer rule in turn
 
 `random` needs Cosmic Ray in the environment that runs this command. The tests themselves run in the project's
@@ -24,6 +25,7 @@ from benchmarks.mutation.detectors import SITES, Detector, Swarm, Tests, is_name
 from benchmarks.mutation.equivalents import why_equivalent
 from benchmarks.mutation.journal import Finding, Journal
 from benchmarks.mutation.mutants import Mutant, draw
+from benchmarks.mutation.omissions import draw_omissions
 from benchmarks.mutation.rules import RULES
 from benchmarks.mutation.table import deliberate_lines, random_lines
 from benchmarks.mutation.tree import ROOT, Tree, commit_of
@@ -157,7 +159,7 @@ def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.mutation", description=__doc__.splitlines()[0]
     )
-    parser.add_argument("what", choices=("deliberate", "random", "ablation"))
+    parser.add_argument("what", choices=("deliberate", "random", "omissions", "ablation"))
     parser.add_argument("--sites", type=int, default=1000, help="maximum simulated runs per rule [1000]")
     parser.add_argument("--rule", default="", help="only rules whose module or name contains this text")
     parser.add_argument(
@@ -200,6 +202,8 @@ def run_subcommand(tree: Tree, options: argparse.Namespace) -> int:
     mutants: Sequence[Mutant] = ()
     if options.what == "random":
         mutants = draw(tree, options.package, options.count, options.seed)
+    elif options.what == "omissions":
+        mutants = draw_omissions(tree, options.package, options.count, options.seed)
     else:
         for bug in BUGS:  # fail early if a bug no longer applies
             bug.put_into(tree.read(bug.module))

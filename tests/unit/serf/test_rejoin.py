@@ -282,6 +282,17 @@ def test_number_of_follow_up_push_pulls_is_limited():
     assert AGAIN not in rig.node.swim.deadlines
 
 
+def test_each_failure_allows_new_follow_up_push_pulls():
+    rig = rig_of(*(f"n{number}" for number in range(1, 9)))
+    rig.fail("n1")
+    for _ in range(MAX_FOLLOW_UPS):
+        rig.merge(None, row("n1"), initiated=True)
+        rig.advance(FOLLOW_UP_DELAY)
+    rig.fail("n2")
+    rig.merge(None, row("n2"), initiated=True)
+    assert AGAIN in rig.node.swim.deadlines
+
+
 # --- seeds ------------------------------------------------------------------------------------------------
 
 

@@ -55,6 +55,18 @@ def time_of_death(rig: Rig) -> float:
     return rig.now
 
 
+@pytest.mark.parametrize(("score", "ends_early"), [(0, True), (1, False)])
+def test_a_refused_connection_ends_a_check_early_only_with_good_local_health(score, ends_early):
+    rig = idle_rig()
+    rig.node.health.apply(score)
+    assert rig.node.check_member("n1", rig.now)
+    rig.fire_until(PingLate)
+    (stream,) = rig.emitted(OpenStreamPing)
+    full_deadline = rig.node.deadlines.when(VerdictDue(stream.seq))
+    rig.node.stream_ping_failed(stream.seq, "connection refused", rig.now, refused=True)
+    assert (rig.node.deadlines.when(VerdictDue(stream.seq)) < full_deadline) is ends_early
+
+
 def test_a_new_suspicion_triggers_a_check_of_the_suspect():
     rig = idle_rig()
     accuse(rig, "n2")

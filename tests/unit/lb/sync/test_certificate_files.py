@@ -1,0 +1,23 @@
+"""The digest that decides whether HAProxy must reload its certificates."""
+
+from gossip.safe_read import MAX_FILE_BYTES
+from lb.file_watch import stamps_of
+from lb.haproxy.sync.certificate_files import _digest
+
+
+def digest_after_writing(path, content):
+    path.write_bytes(content)
+    return _digest(stamps_of([path]))
+
+
+def test_a_renewal_is_noticed_although_the_file_cannot_be_read(tmp_path):
+    path = tmp_path / "shop.pem"
+    unreadable = b"x" * (MAX_FILE_BYTES + 1)  # unlike a file mode, the size limit also stops root
+    assert digest_after_writing(path, unreadable) != digest_after_writing(path, unreadable + b"x")
+
+
+def test_a_readable_file_counts_only_by_its_content(tmp_path):
+    path = tmp_path / "shop.pem"
+    first = digest_after_writing(path, b"first")
+    assert digest_after_writing(path, b"second") != first
+    assert digest_after_writing(path, b"first") == first
