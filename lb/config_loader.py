@@ -283,7 +283,7 @@ def _check(config: LbConfig) -> None:
 
 def _check_tcp_services(config: LbConfig) -> None:
     render = config.render
-    render.check_tcp_ports(config.https_listen)
+    render.check_ports(config.https_listen)
     for name in (*config.routes.values(), *(frontend.backend for frontend in render.frontends)):
         if render.settings_of(name).is_tcp:
             raise ConfigError(

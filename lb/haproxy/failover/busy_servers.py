@@ -10,25 +10,41 @@ server of a backend except the last ones:
 - If the backend has no server in rotation, its servers that are DOWN after a timeout return.
 
 Any other result means that the server cannot serve: a refused connection, a wrong HTTP status, or a
-connection that times out.
+connection that times out. A server counts as busy only if it passed its last check that did not time out.
+
+The rule does not apply in TCP mode. There, a check often selects a role, such as the primary of a database,
+and a server that does not respond may have lost that role.
 """
 
 from lb.policy.view import CheckState, ServerName, Servers, ServerView
 
 
-def servers_to_keep_up(servers: Servers) -> list[ServerName]:
-    """Return the servers to mark UP now."""
-    slow = {name: each for name, each in servers.items() if _is_only_slow(each)}
-    if not slow:
-        return []
-    with_usable = {name.backend for name, each in servers.items() if each.is_usable}
-    with_healthy = {name.backend for name, each in servers.items() if is_substitute(each)}
-    about_to_leave = [name for name, each in slow.items() if each.is_usable and each.check.is_changing]
-    down = [name for name, each in slow.items() if each.is_down]
-    return [
-        *(name for name in about_to_leave if name.backend not in with_healthy),
-        *(name for name in down if name.backend not in with_usable),
-    ]
+class BusyServers:
+    """Finds the busy servers in successive samples of the load balancer's servers."""
+
+    def __init__(self) -> None:
+        self._passed: set[ServerName] = set()  # have passed their last check that did not time out
+
+    def to_keep_up(self, servers: Servers) -> list[ServerName]:
+        """Record a sample, and return the servers to mark UP now."""
+        self._passed = {name for name, each in servers.items() if self._has_passed(name, each)}
+        busy = {name: each for name, each in servers.items() if _is_only_slow(each) and name in self._passed}
+        if not busy:
+            return []
+        with_usable = {name.backend for name, each in servers.items() if each.is_usable}
+        with_healthy = {name.backend for name, each in servers.items() if is_substitute(each)}
+        about_to_leave = [name for name, each in busy.items() if each.is_usable and each.check.is_changing]
+        down = [name for name, each in busy.items() if each.is_down]
+        return [
+            *(name for name in about_to_leave if name.backend not in with_healthy),
+            *(name for name in down if name.backend not in with_usable),
+        ]
+
+    def _has_passed(self, name: ServerName, server: ServerView) -> bool:
+        # After a reload, the new worker has no result yet.
+        if server.check.state in (CheckState.SLOW, CheckState.PENDING):
+            return name in self._passed
+        return server.check.state is CheckState.PASSED
 
 
 def is_substitute(server: ServerView) -> bool:
@@ -36,5 +52,12 @@ def is_substitute(server: ServerView) -> bool:
     return server.is_usable and server.check.state in (CheckState.PASSED, CheckState.NONE)
 
 
+def is_http(server: ServerView) -> bool:
+    """Return whether the backend of `server` is in HTTP mode. Only there are responses counted."""
+    return server.responses is not None
+
+
 def _is_only_slow(server: ServerView) -> bool:
-    return server.check.state is CheckState.SLOW and not (server.check.is_agent_down or server.is_excluded)
+    if server.check.state is not CheckState.SLOW or not is_http(server):
+        return False
+    return not (server.check.is_agent_down or server.is_excluded)

@@ -14,7 +14,8 @@ independent signals agree:
 Two safeguards apply. If the local agent has not heard from any member recently, this host may be the one that
 is cut off, so no server is declared hung. A server is also not declared hung if its backend has no other
 working server. In that case it even stays in rotation if its health checks time out
-(`lb.haproxy.failover.busy_servers`).
+(`lb.haproxy.failover.busy_servers`). A server in TCP mode is never declared hung, because its sessions cannot
+be retried and may outlast the fault.
 
 A hung server is drained first, so that retries cannot go back to it. Its connections are then closed in
 batches, and HAProxy retries the requests. Connections are closed through the kernel if possible
@@ -42,7 +43,7 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import POLL_INTERVAL
 from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.failover.busy_servers import is_substitute, servers_to_keep_up
+from lb.haproxy.failover.busy_servers import BusyServers, is_http, is_substitute
 from lb.haproxy.failover.http_probe import find_unresponsive
 from lb.haproxy.failover.sock_destroy import (
     ForbiddenError,
@@ -117,6 +118,7 @@ class HungServerFailover:
     __slots__ = (
         "_avoid",
         "_balancer",
+        "_busy",
         "_busy_logged_at",
         "_haproxy",
         "_hung",
@@ -142,6 +144,7 @@ class HungServerFailover:
         self._hung: dict[ServerName, float] = {}  # each hung server, with the start time of its stall
         self._next_recovery_probe = 0.0  # when to probe the hung servers next
         self._waiting = trio.CancelScope()  # the wait for the next sample
+        self._busy = BusyServers()
         self._busy_logged_at: dict[str, float] = {}  # by backend
         self.obstacle: str | None = None  # see `why_failover_is_limited`; None until HAProxy has responded
 
@@ -194,7 +197,7 @@ class HungServerFailover:
 
     async def _keep_busy_servers(self, node: SerfNode, stats: Servers) -> None:
         """Keep a backend's last servers in rotation if their checks only time out, and their members live."""
-        slow = await offload(len(stats), servers_to_keep_up, stats)
+        slow = await offload(len(stats), self._busy.to_keep_up, stats)
         planned, now = self._balancer.servers, trio.current_time()
         names = [name for name in slow if name in planned]
         kept = await self._balancer.mark_up([n for n in names if not _has_failed(node, planned[n].member)])
@@ -222,7 +225,7 @@ class HungServerFailover:
         if self._hung and now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
             await self._release_recovered({name: servers[name] for name in self._hung}, stats)
-        replaceable = list(stalled.keys() - self._hung)
+        replaceable = [name for name in stalled.keys() - self._hung if is_http(stats[name])]
         if replaceable:
             with_substitute = await offload(len(stats), _working_backends, stats, {*stalled, *self._hung})
             replaceable = [name for name in replaceable if name.backend in with_substitute]

@@ -205,16 +205,14 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         for name, settings in self.backend.items():
             yield from ((f"tcp_listen in [lb.backend.{name}]", bind) for bind in settings.tcp_listen or ())
 
-    def check_tcp_ports(self, https_listen: Sequence[str]) -> None:
-        """Verify that each TCP service has a port of its own.
+    def check_ports(self, https_listen: Sequence[str]) -> None:
+        """Verify that the site, the stats page and each TCP service have ports of their own.
 
         Raises:
-            ConfigError: a TCP service shares its address with another listener.
+            ConfigError: two of them share an address.
         """
         stats = [] if self.stats_bind is None else [("stats_bind", self.stats_bind)]
-        binds = list(self.binds(https_listen))
-        check_distinct(binds)
-        check_distinct([*stats, *((owner, bind) for owner, bind in binds if owner != "listen")])
+        check_distinct([*stats, *self.binds(https_listen)])
 
 
 class HostFacts(Struct, frozen=True):

@@ -31,13 +31,33 @@ def test_user_options_in_the_section_or_its_defaults_win(own: str, ours: str) ->
         assert found.kept[0].startswith(f"{own} (line ")
 
 
-def test_default_server_options_are_merged_by_keyword() -> None:
-    found = protection("default-server inter 3s check", "default-server fall 9")
-    assert (
-        "default-server fastinter 100ms rise 1 observe layer4 error-limit 3 on-error mark-down" in found.lines
-    )
-    everything = "inter 1 fastinter 1 fall 1 rise 1 observe layer7 error-limit 1 on-error fastinter"
-    assert not any("default-server" in line for line in protection(f"default-server {everything}").lines)
+@pytest.mark.parametrize(
+    "own",
+    [
+        "inter 3s check",
+        "fall 9",
+        "rise 5",
+        "downinter 9s",
+        "observe layer7",
+        "on-marked-down shutdown-sessions",
+    ],
+)
+def test_a_tolerance_that_the_user_has_chosen_is_not_shortened(own: str) -> None:
+    for found in (protection(f"default-server {own}"), protection(defaults=f"default-server {own}")):
+        assert not any("default-server" in line for line in found.lines)
+        assert found.kept[0].startswith(f"default-server {own} (line ")
+
+
+def test_other_server_options_do_not_prevent_quick_health_checks() -> None:
+    quick = "inter 500ms fastinter 100ms fall 2 rise 1 observe layer4 error-limit 3 on-error mark-down"
+    assert f"default-server {quick}" in protection("default-server check maxconn 9 cookie inter").lines
+
+
+@pytest.mark.parametrize(
+    "own", ["mode tcp", "retry-on conn-failure", "timeout tunnel 1h", "option tcpka", "srvtcpka-idle 60s"]
+)
+def test_no_keepalive_is_added_that_would_close_a_session_for_good(own: str) -> None:
+    assert not any("srvtcpka" in line for line in protection(own).lines)
 
 
 def test_unchecked_servers_are_never_marked_down() -> None:
@@ -51,8 +71,9 @@ def test_application_check_gets_a_longer_timeout_than_a_tcp_check(line: str) -> 
     assert "timeout check 2s" in protection(line).lines
 
 
-def test_no_check_timeout_is_added_if_the_user_set_the_interval() -> None:
-    found = protection("option httpchk GET /", "default-server inter 10s")
+@pytest.mark.parametrize("own", ["default-server inter 10s", "server old 10.0.0.9:80 check inter 10s"])
+def test_no_check_timeout_is_added_if_the_user_set_the_interval(own: str) -> None:
+    found = protection("option httpchk GET /", own)
     assert not any("timeout check" in line for line in found.lines)
 
 

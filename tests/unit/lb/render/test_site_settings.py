@@ -161,6 +161,8 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
         ('[lb.backend.db]\ntcp_listen = ["5432"]', "tcp_listen '5432': write it like"),
         ('[lb.backend.db]\ntcp_listen = ["10.0.0.1:80"]', "both use port 80"),
         ('[lb.backend.db]\ntcp_listen = [":8404"]', "both use port 8404"),
+        ('[lb]\nlisten = ["127.0.0.1:81"]\nstats_bind = "127.0.0.1:81"', "both use port 81"),
+        ('[lb]\nlisten = [":8404"]', "both use port 8404"),
         ('[lb.backend.db]\ntcp_listen = [":1"]\nmaintenance = true', "maintenance needs HTTP"),
         ('[lb.backend.db]\ntcp_listen = [":1"]\ntimeout_server = "1s"', "set timeout_tunnel"),
         ('[lb]\nroutes = { "*" = "db" }\nbackend.db.tcp_listen = [":1"]', "use two backends"),

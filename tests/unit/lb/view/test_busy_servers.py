@@ -1,13 +1,23 @@
 """Health checks that only time out never empty a backend, and keep no hung server next to a good one."""
 
 import pytest
+from msgspec.structs import replace
 
-from lb.haproxy.failover.busy_servers import servers_to_keep_up
+from lb.haproxy.failover.busy_servers import BusyServers
 from tests.unit.lb.view.views import A, B, row, servers
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
 HEALTHY = row("UP", "L7OK")
 REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
+
+
+def in_http_mode(*rows):
+    return {name: replace(view, responses=0) for name, view in servers(*rows).items()}
+
+
+def kept_after(*samples):
+    busy = BusyServers()
+    return [busy.to_keep_up(sample) for sample in samples][-1]
 
 
 @pytest.mark.parametrize(
@@ -31,4 +41,21 @@ REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
     ],
 )
 def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
-    assert servers_to_keep_up(servers(*rows)) == kept
+    assert kept_after(in_http_mode(HEALTHY, HEALTHY), in_http_mode(*rows)) == kept
+
+
+@pytest.mark.parametrize(
+    ("history", "kept"),
+    [
+        pytest.param((), [], id="no result is known"),
+        pytest.param((row("DOWN", "L7STS"),), [], id="it has never passed"),
+        pytest.param((HEALTHY, row("DOWN", "L7STS"), SLOW_DOWN), [], id="it has failed since it passed"),
+        pytest.param((HEALTHY, SLOW, row("UP", "INI")), [A], id="a reload came in between"),
+    ],
+)
+def test_a_server_is_busy_only_if_its_last_finished_check_passed(history, kept):
+    assert kept_after(*map(in_http_mode, (*history, SLOW_DOWN))) == kept
+
+
+def test_a_server_in_tcp_mode_is_left_to_its_health_check():
+    assert kept_after(servers(HEALTHY), servers(SLOW_DOWN)) == []
