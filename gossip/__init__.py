@@ -7,10 +7,9 @@ program, and `open_asyncio_agent` inside an asyncio program. `SerfNode` is the p
 clocks. `docs/reference/python.md` has examples.
 """
 
-from typing import TYPE_CHECKING
-
 from gossip._lazy import forward, listing
 
+TYPE_CHECKING = False  # importing `typing` would delay the application of `gossip run`
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
     from gossip.agent.asyncio_agent import AsyncioAgent, open_asyncio_agent
@@ -20,6 +19,7 @@ if TYPE_CHECKING:
     from gossip.errors import ConfigError, GossipError, JoinError, StartError
     from gossip.ipc.agent_client import AgentClient
     from gossip.ipc.client import AgentUnreachableError, CommandRefusedError
+    from gossip.public_values import Event
     from gossip.serf.config import SerfConfig
     from gossip.serf.effects import (
         MemberFailed,
@@ -41,6 +41,7 @@ __all__ = [
     "AsyncioAgent",
     "CommandRefusedError",
     "ConfigError",
+    "Event",
     "GossipError",
     "JoinError",
     "LocalMember",
@@ -68,6 +69,7 @@ __getattr__ = forward(
         "Agent": "gossip.agent.agent",
         "AgentClient": "gossip.ipc.agent_client",
         "AgentConfig": "gossip.agent.config.settings",
+        "Event": "gossip.public_values",
         "load_config": "gossip.agent.config.sources",
         "open_agent": "gossip.agent.service",
         "__version__": "gossip.version",

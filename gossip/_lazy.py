@@ -4,14 +4,17 @@ This keeps `import gossip` fast for the command line. It also avoids import cycl
 modules import each other.
 """
 
-from collections.abc import Callable, Iterable, Mapping
-from importlib import import_module
+TYPE_CHECKING = False  # importing `typing` would delay the application of `gossip run`
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
 
 
-def forward(package: str, modules: Mapping[str, str]) -> Callable[[str], object]:
+def forward(package: str, modules: "Mapping[str, str]") -> "Callable[[str], object]":
     """Return a module-level `__getattr__` for `package`. `modules` maps each name to its module."""
 
     def get(name: str) -> object:
+        from importlib import import_module
+
         if name not in modules:
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
         return getattr(import_module(modules[name]), name)
@@ -19,7 +22,7 @@ def forward(package: str, modules: Mapping[str, str]) -> Callable[[str], object]
     return get
 
 
-def listing(namespace: Mapping[str, object], names: Iterable[str]) -> Callable[[], list[str]]:
+def listing(namespace: "Mapping[str, object]", names: "Iterable[str]") -> "Callable[[], list[str]]":
     """Return a module-level `__dir__` that adds the lazy `names` to a package's `namespace`.
 
     `dir`, `help` and tab completion then show the names before their modules are imported.

@@ -24,6 +24,7 @@ from gossip.settings.lenient import quoted
 from gossip.wire.messages import Alive
 
 Event = MemberJoined | MemberUpdated | MemberFailed | MemberLeft | MemberReaped | UserEventReceived
+"""Any event that a subscription yields."""
 
 PRESENT = (MemberStatus.ALIVE, MemberStatus.LEAVING)
 """The statuses of members that take part in the cluster."""

@@ -15,13 +15,13 @@ from gossip.agent.agent import Agent
 from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.log.exceptions import unwrap_group
+from gossip.agent.log.handlers import fields_in_messages
 from gossip.backoff import Backoff
 from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
-from lb.drain.responder import DrainResponder
 from lb.local_addresses import local_addresses
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
@@ -30,6 +30,7 @@ from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
 from lb.probes import find_refusing
+from lb.queries.responder import DrainResponder
 
 log = logging.getLogger("lb")
 
@@ -135,7 +136,7 @@ async def run_balancer(
     agent.driver.observers.append(controller.observe)
     failures = 0
     try:
-        with _announced(agent):
+        with _announced(agent), fields_in_messages(log):
             while True:
                 began = trio.current_time()
                 error = await _run_until_failure(agent, controller, adapter)

@@ -6,6 +6,8 @@ runs an `Agent`.
 """
 
 import logging
+import os
+import threading
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
@@ -126,6 +128,8 @@ class Agent:
         self._stops_when_left = False
         self._left = trio.Event()
         self._stopping = trio.Event()
+        self._trio_token = trio.lowlevel.current_trio_token()
+        self._thread = _current_thread()
         self.stop_reason = "see the last error that it logged to the logger 'gossip'"
         self.has_stopped = False
         self._on_stopped: set[Callable[[], None]] = set()
@@ -146,7 +150,12 @@ class Agent:
         return self.driver.node.name
 
     def members(self) -> list[SerfMember]:
-        """Return snapshots of all known members, starting with this agent, including failed and left ones."""
+        """Return snapshots of all known members, starting with this agent, including failed and left ones.
+
+        Raises:
+            LocalProtocolError, StartError: the agent has stopped, so its member list is out of date.
+        """
+        self._check_not_stopped()
         return [MemberSnapshot.of(member) for member in self.driver.node.members()]
 
     def events(self) -> AbstractContextManager[Events]:
@@ -225,6 +234,7 @@ class Agent:
         """
         if self.has_stopped:
             return False
+        self.check_running()
         return self.driver.apply(lambda node, now: node.check_member(name, now))
 
     async def join(self, seeds: str | Iterable[str]) -> int:
@@ -261,14 +271,19 @@ class Agent:
 
     async def leave(self) -> None:
         """Leave gracefully, and wait until the leave is complete or the agent has stopped."""
+        self._check_thread()
         self._leave_requested.set()
         with suppress(LocalProtocolError), self._while_running():
             await self._left.wait()
 
     def stop(self, exit_code: int = EXIT_LEFT) -> None:
-        """Shut down immediately, whether or not the agent has left the cluster."""
+        """Shut down immediately, whether or not the agent has left the cluster. Any thread may call this."""
         self.exit_code = max(self.exit_code, exit_code)
-        self._stopping.set()
+        if _current_thread() == self._thread:
+            self._stopping.set()
+            return
+        with suppress(trio.RunFinishedError):
+            self._trio_token.run_sync_soon(self._stopping.set)
 
     # --- For the agent's own components ---
 
@@ -289,7 +304,23 @@ class Agent:
             events.close()
 
     def check_running(self) -> None:
-        """Raise `StartError` if the agent had to stop, and `LocalProtocolError` if it was told to stop."""
+        """Check that the caller can use the agent.
+
+        Raises:
+            StartError: the agent had to stop.
+            LocalProtocolError: the agent was told to stop, or it runs in another thread or process.
+        """
+        self._check_not_stopped()
+        self._check_thread()
+
+    def _check_thread(self) -> None:
+        if _current_thread() != self._thread:
+            raise LocalProtocolError(
+                f"agent {self.name} runs in another thread or process: "
+                "call it from its event loop, or use AgentClient"
+            )
+
+    def _check_not_stopped(self) -> None:
         self.check_not_failed()
         if self.has_stopped:
             raise LocalProtocolError(f"agent {self.name} has stopped: open a new agent")
@@ -451,6 +482,11 @@ class Agent:
             await drain()
         except Exception as error:
             self.bugs.report("drain", error, "the leave continues without draining")
+
+
+def _current_thread() -> tuple[int, int]:
+    """Identify the calling thread. The process is included, because a fork keeps the thread's number."""
+    return os.getpid(), threading.get_ident()
 
 
 FindTags = Callable[[Mapping[str, str], Collection[str]], Mapping[str, str]]

@@ -7,6 +7,8 @@ exception or the caller's cancellation between the two libraries.
 """
 
 import asyncio
+import signal
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
@@ -18,6 +20,7 @@ from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.events import Events
 from gossip.agent.service import open_agent, ungrouped_errors
+from gossip.errors import StartError
 from gossip.public_values import QUERY_TIMEOUT
 from gossip.serf.members import SerfMember
 
@@ -27,24 +30,66 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
+class _InterruptGuard:
+    """Keeps Ctrl-C working as it does without Trio, in a program that has Python's default SIGINT handler.
+
+    Trio would replace that handler with its own, which interrupts the guest run instead of the program. The
+    default handler cannot stay either, because it may raise in the middle of a step of Trio's scheduler.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._is_in_step = False
+        is_main_thread = threading.current_thread() is threading.main_thread()
+        if is_main_thread and signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+            signal.signal(signal.SIGINT, self._interrupt)
+
+    def run_step(self, step: Callable[[], object]) -> None:
+        """Run one step of Trio's scheduler. An interrupt waits until the step is over."""
+        self._is_in_step = True
+        try:
+            step()
+        finally:
+            self._is_in_step = False
+
+    def close(self) -> None:
+        """Restore the default handler, unless the program has installed its own."""
+        if signal.getsignal(signal.SIGINT) == self._interrupt:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+
+    def _interrupt(self, number: int, _frame: object) -> None:
+        if self._is_in_step:
+            self._loop.call_soon_threadsafe(signal.default_int_handler, number, None)
+        else:
+            signal.default_int_handler(number, None)
+
+
 class _GuestRun:
     """A Trio run on the current asyncio loop. A thread can have only one, so the loop's agents share it."""
 
     def __init__(self) -> None:
+        if _thread_runs_trio():
+            raise StartError(
+                "another event loop of this thread already runs an agent or Trio: "
+                "open the agent in that loop, or in another thread"
+            )
         self._loop = asyncio.get_running_loop()
+        self._interrupts = _InterruptGuard(self._loop)
+        run_step = self._interrupts.run_step
         self.users = 0
         self.unused = trio.Event()
         self.finished: asyncio.Future[Outcome[object]] = self._loop.create_future()
         trio.lowlevel.start_guest_run(
             self.unused.wait,
-            run_sync_soon_threadsafe=self._loop.call_soon_threadsafe,
-            run_sync_soon_not_threadsafe=self._loop.call_soon,
+            run_sync_soon_threadsafe=lambda step: self._loop.call_soon_threadsafe(run_step, step),
+            run_sync_soon_not_threadsafe=lambda step: self._loop.call_soon(run_step, step),
             done_callback=self._finish,
             host_uses_signal_set_wakeup_fd=True,
         )
 
     def _finish(self, outcome: "Outcome[object]") -> None:
         del _runs[self._loop]
+        self._interrupts.close()
         self.finished.set_result(outcome)
 
     async def call(self, function: Callable[[], Awaitable[T]]) -> T:
@@ -72,6 +117,14 @@ class _GuestRun:
 
 
 _runs: dict[asyncio.AbstractEventLoop, _GuestRun] = {}
+
+
+def _thread_runs_trio() -> bool:
+    try:
+        trio.lowlevel.current_trio_token()
+    except RuntimeError:
+        return False
+    return True
 
 
 @asynccontextmanager
@@ -181,6 +234,7 @@ async def open_asyncio_agent(config: AgentConfig) -> AsyncIterator[AsyncioAgent]
 
     Raises:
         ConfigError, StartError: as for `open_agent`.
+        StartError: another event loop of this thread runs an agent or Trio.
     """
     started: asyncio.Future[Agent] = asyncio.get_running_loop().create_future()
     block_ended = trio.Event()

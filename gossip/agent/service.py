@@ -26,7 +26,7 @@ from gossip.agent.config.sources import load_config, validate_config
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
 from gossip.agent.ipc.server import IpcServer
 from gossip.agent.log.exceptions import unwrap_group
-from gossip.agent.log.handlers import LEVELS, LogRing, logging_to_stderr
+from gossip.agent.log.handlers import LEVELS, LogRing, fields_in_messages, logging_to_stderr
 from gossip.agent.node.driver import Observer
 from gossip.agent.node.host_loop import HostLoop
 from gossip.agent.process_tuning import own_process
@@ -146,7 +146,7 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
     """
     config = validate_config(config)
     check_ready_fd(config.ready_fd)
-    with LogRing(config.log_level, logging.getLogger("gossip")) as ring:
+    with LogRing(config.log_level, logging.getLogger("gossip")) as ring, fields_in_messages(log):
         for warning in config_warnings({}, config, {}):
             log.warning(warning)
         opened = await open_agent_parts(config)
@@ -179,7 +179,11 @@ def ungrouped_errors() -> Iterator[None]:
             error = unwrap_group(group.exceptions[0])
         if error is group:
             raise
-        raise error from error.__cause__
+        context = error.__context__
+        try:
+            raise error
+        finally:
+            error.__context__ = context  # `raise` has replaced it with the group
 
 
 async def _serve(

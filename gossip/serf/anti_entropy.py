@@ -70,7 +70,7 @@ class AntiEntropy:
 
     __slots__ = ("_emit", "_events", "_intents", "_me", "_queries", "_rejoin", "_roster", "_swim")
 
-    def __init__(  # noqa: PLR0913, PLR0917 - everything that a push/pull can change
+    def __init__(
         self,
         swim: SwimNode,
         roster: Roster,

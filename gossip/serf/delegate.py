@@ -30,7 +30,7 @@ class SerfDelegate:
 
     __slots__ = ("_broadcasts", "_emit", "_leave", "_pings", "_rejoin", "_roster", "_state")
 
-    def __init__(  # noqa: PLR0913, PLR0917 - one for each of memberlist's delegates
+    def __init__(
         self,
         roster: Roster,
         broadcasts: Broadcasts,

@@ -87,7 +87,7 @@ Each check can cost three indirect pings and a TCP connection.
 class FailureDetector:
     """Probes members, suspects those that do not respond, and relays pings for other members."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - its inputs, its outputs and the shared runtime
+    def __init__(
         self,
         config: SwimConfig,
         table: MemberTable,

@@ -89,7 +89,7 @@ class SuspicionEnds(Timer, frozen=True, gc=False):
 class View:
     """Applies messages about members to the member table."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - the state it changes, and its listeners
+    def __init__(
         self,
         config: SwimConfig,
         table: MemberTable,

@@ -5,12 +5,16 @@ Keys and flags use Serf's names where Serf has the setting (docs/protocol 8.1, 8
 whole.
 """
 
+# The default of a field is a plain value, while a type checker sees a descriptor (see `accepted`).
+# mypy: disable-error-code="assignment"
+
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Annotated
 
 from msgspec import Struct
 
+from gossip.agent.config.accepted import Duration, FilePath, TextList, TextTable
 from gossip.agent.config.endpoint import (
     GOSSIP_PORT,
     Endpoint,
@@ -95,7 +99,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         Setting("Listen for gossip on the address of this network interface.", "--iface", "NAME", Serf.FLAG),
     ] = ""
     tags: Annotated[
-        dict[str, str],
+        TextTable,
         Setting(
             "Set a tag on this agent. All members can read it.",
             "--tag",
@@ -106,7 +110,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = {}
     services: Annotated[
-        dict[str, str],
+        TextTable,
         Setting(
             "Advertise a service for the backend NAME (tag svc.NAME). "
             "Append a weight or a share if needed: web=8001@5%.",
@@ -123,7 +127,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         Setting("Advertise this host's containers that have the Docker label gossip.service.", "--docker"),
     ] = False
     docker_socket: Annotated[
-        str,
+        FilePath,
         Setting(
             "Path of the Docker or Podman API socket.",
             "--docker-socket",
@@ -143,7 +147,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     tags_file: Annotated[
-        str,
+        FilePath,
         Setting(
             "Load the tags from FILE, and save tag changes to it. Cannot be combined with --tag.",
             "--tags-file",
@@ -164,7 +168,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     encrypt_file: Annotated[
-        str,
+        FilePath,
         Setting(
             "Read the encryption key, or 'none' for no encryption, from FILE. "
             "'gossip keys --use' updates FILE if it is writable.",
@@ -173,7 +177,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     keyring_file: Annotated[
-        str,
+        FilePath,
         Setting(
             "Read the encryption keys from FILE, in Serf's keyring format, and save key changes to it.",
             "--keyring-file",
@@ -277,7 +281,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = False
     start_join: Annotated[
-        tuple[str, ...],
+        TextList,
         Setting(
             "Address of a member to join at startup. The agent exits if none of these members responds.",
             "--join",
@@ -335,7 +339,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = False
     retry_join: Annotated[
-        tuple[str, ...],
+        TextList,
         Setting(
             "Address of a member to join, retrying until it responds. The default port is the --bind port.",
             "--retry-join",
@@ -346,7 +350,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ()
     retry_interval: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "Time between --retry-join attempts.",
             "--retry-interval",
@@ -366,7 +370,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = 0
     broadcast_timeout: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "How long to wait for a broadcast to propagate.",
             "--broadcast-timeout",
@@ -376,7 +380,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = Seconds(5)
     snapshot_path: Annotated[
-        str,
+        FilePath,
         Setting(
             "Save the known members and Lamport clocks in FILE, so that the agent rejoins after a restart.",
             "--snapshot",
@@ -399,7 +403,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = False
     reconnect_interval: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "Time between attempts to reach a failed member.",
             "--reconnect-interval",
@@ -409,7 +413,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = Seconds(30)
     reconnect_timeout: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "How long a failed member stays in the member list.",
             "--reconnect-timeout",
@@ -419,7 +423,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = Seconds(86400)
     tombstone_timeout: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "How long a member that has left stays in the member list.",
             "--tombstone-timeout",
@@ -451,7 +455,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     event_handlers: Annotated[
-        tuple[str, ...],
+        TextList,
         Setting(
             "Run SCRIPT for each event that matches FILTER, or for all events. Serf's handlers work as is.",
             "--event-handler",
@@ -463,7 +467,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ()
     event_handler_timeout: Annotated[
-        Seconds,
+        Duration,
         Setting(
             "How long an event handler may run before it is stopped.",
             "--event-handler-timeout",
@@ -512,10 +516,11 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = False
     record_dir: Annotated[
-        str, Setting("Directory in which SIGUSR1 saves the recording.", flag="--record-dir", metavar="DIR")
+        FilePath,
+        Setting("Directory in which SIGUSR1 saves the recording.", flag="--record-dir", metavar="DIR"),
     ] = "."
     control: Annotated[
-        str,
+        FilePath,
         Setting(
             "Path of the control socket, which 'gossip record' connects to.", flag="--control", metavar="PATH"
         ),
@@ -531,7 +536,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
         ),
     ] = ""
     http_names: Annotated[
-        tuple[str, ...],
+        TextList,
         Setting(
             "Additional host name that the --http server accepts in the Host header.", "--http-name", "NAME"
         ),

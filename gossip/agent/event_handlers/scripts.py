@@ -1,8 +1,8 @@
 """Runs event handler scripts for member events, user events and queries (docs/protocol 7).
 
 A handler written for Serf runs unchanged: the specification, environment, standard input and coalescing are
-the same. There are two differences. Each handler has its own queue, so a slow script delays only that
-handler's later events. A script that does not finish is stopped after a time limit.
+the same. There are two differences. Scripts of different handlers may run at the same time (see
+`gossip.agent.event_handlers.schedule`), and a script that does not finish is stopped after a time limit.
 """
 
 import logging
@@ -19,7 +19,8 @@ from gossip.agent.event_handlers.invocation import (
     about_query,
     self_variables,
 )
-from gossip.agent.event_handlers.process import run_script
+from gossip.agent.event_handlers.process import BackgroundOutput, run_script
+from gossip.agent.event_handlers.schedule import Schedule, ScriptRun
 from gossip.agent.event_handlers.specification import EventHandler, parse_handlers
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.rate_limit import LogRateLimiter
@@ -33,26 +34,12 @@ from gossip.wire.serf_messages import UserEvent
 
 DEFAULT_TIME_LIMIT = 60.0
 """Seconds that a script may run before it and its children are stopped."""
-MAX_CONCURRENT_SCRIPTS = 8
-"""Maximum number of scripts that run at once, across all handlers."""
-MAX_QUEUED_EVENTS = 512
-"""Maximum number of queued events per handler. Further events are dropped, counted and logged."""
 MAX_LOGGED_OUTPUT = 500
 """Maximum characters of a failed script's output that are included in the log line."""
 SLOW_SCRIPT = 1.0
 """Seconds after which Serf warns of a slow script."""
 
 log = logging.getLogger("gossip.agent")
-
-
-class _HandlerQueue:
-    """One handler and its queue of events."""
-
-    __slots__ = ("handler", "receive", "send")
-
-    def __init__(self, handler: EventHandler) -> None:
-        self.handler = handler
-        self.send, self.receive = trio.open_memory_channel[Invocation](MAX_QUEUED_EVENTS)
 
 
 class EventScripts:
@@ -80,10 +67,10 @@ class EventScripts:
         self._bugs = BugReporter()
         self._time_limit = time_limit
         self._events = CoalescedEvents(self._on_event, known)
-        self._replaced = trio.Event()
-        self._queues: list[_HandlerQueue] = []
-        self._retired: list[_HandlerQueue] = []  # replaced handlers that still have queued events
-        self._limiter = trio.CapacityLimiter(MAX_CONCURRENT_SCRIPTS)
+        self._handlers: list[EventHandler] = []
+        self._schedule = Schedule()
+        self._schedule_changed = trio.Event()
+        self._background = BackgroundOutput()
         self.replace(specifications)
 
     def replace(self, specifications: Sequence[str]) -> None:
@@ -92,19 +79,14 @@ class EventScripts:
         Raises:
             ConfigError: a specification is invalid. The current handlers stay in effect.
         """
-        queues = [_HandlerQueue(handler) for text in specifications for handler in parse_handlers(text)]
-        for queue in self._queues:
-            queue.send.close()
-        self._retired += self._queues
-        self._queues = queues
-        self._replaced.set()
+        self._handlers = [handler for text in specifications for handler in parse_handlers(text)]
 
     def describe(self) -> dict[str, str]:
         """Return a mapping from ``EVENT:NAME`` to script, as in Serf's stats."""
         shown = {}
-        for queue in self._queues:
-            kind, _, name = queue.handler.text.partition(":")
-            shown[f"{kind}:{name}"] = queue.handler.script
+        for handler in self._handlers:
+            kind, _, name = handler.text.partition(":")
+            shown[f"{kind}:{name}"] = handler.script
         return shown
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
@@ -117,52 +99,50 @@ class EventScripts:
 
     async def run(self, node: SerfNode) -> None:
         """Run scripts until cancelled, then stop those that are still running."""
-        served: set[_HandlerQueue] = set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._events.run)
+            await nursery.start(self._background.run)
             while True:
-                self._replaced = trio.Event()
-                for queue in {*self._queues, *self._retired} - served:
-                    served.add(queue)
-                    nursery.start_soon(self._serve, node, queue)
-                await self._replaced.wait()
+                self._schedule_changed = trio.Event()
+                while (run := self._schedule.start_next()) is not None:
+                    nursery.start_soon(self._perform, node, run)
+                await self._schedule_changed.wait()
 
     def _on_event(self, event: CoalescedEvent) -> None:
         self._dispatch(about_event(event) if isinstance(event, UserEvent) else about_members(event))
 
     def _dispatch(self, invocation: Invocation) -> None:
-        for queue in self._queues:
-            handler = queue.handler
+        for handler in self._handlers:
             if not handler.wanted.admits(invocation.kind, invocation.name):
                 continue
-            try:
-                queue.send.send_nowait(invocation)
-            except trio.WouldBlock:
-                self.dropped += 1
-                problem = "event handler is too slow: event dropped"
-                fields = {"event": invocation.kind, "script": handler.script, "dropped": self.dropped}
-                self._log_problem(problem, fields, is_error=False)
+            if self._schedule.add(ScriptRun(handler.specification, handler.script, invocation)):
+                self._schedule_changed.set()
+                continue
+            self.dropped += 1
+            problem = "event handler is too slow: event dropped"
+            fields = {"event": invocation.kind, "script": handler.script, "dropped": self.dropped}
+            self._log_problem(problem, fields, is_error=False)
 
-    async def _serve(self, node: SerfNode, queue: _HandlerQueue) -> None:
-        """Run one handler's script for each of its events in turn, until the handler is replaced."""
-        async for invocation in queue.receive:
-            variables = self_variables(node.name, node.tags) | invocation.variables
-            async with self._limiter:
-                try:
-                    await self._invoke(queue.handler, invocation, variables)
-                except Exception as error:
-                    self._bugs.report("event script", error, "the handler goes on with the next event")
-        self._retired.remove(queue)
+    async def _perform(self, node: SerfNode, run: ScriptRun) -> None:
+        """Run one script, and then let the runs that wait for it start."""
+        try:
+            variables = self_variables(node.name, node.tags) | run.invocation.variables
+            await self._invoke(run.script, run.invocation, variables)
+        except Exception as error:
+            self._bugs.report("event script", error, "the handler goes on with the next event")
+        finally:
+            self._schedule.finish(run)
+            self._schedule_changed.set()
 
-    async def _invoke(
-        self, handler: EventHandler, invocation: Invocation, variables: Mapping[str, str]
-    ) -> None:
+    async def _invoke(self, script: str, invocation: Invocation, variables: Mapping[str, str]) -> None:
         """Run a script, send its output as the response to a query, and log any problem."""
-        fields: dict[str, object] = {"event": invocation.kind, "script": handler.script}
+        fields: dict[str, object] = {"event": invocation.kind, "script": script}
         start = trio.current_time()
         status, output, problem = None, b"", ""
         try:
-            status, output = await run_script(handler.script, variables, invocation.stdin, self._time_limit)
+            status, output = await run_script(
+                script, variables, invocation.stdin, self._time_limit, self._background
+            )
         except OSError as error:
             problem = "cannot start event script"
             fields["reason"] = os_reason(error)

@@ -14,6 +14,7 @@ class EventHandler(Struct, frozen=True):
     text: str  # the element, such as "user:deploy"
     wanted: EventFilter
     script: str
+    specification: str  # the whole ``[FILTER=]SCRIPT``, which the elements of a filter share
 
 
 def parse_handlers(specification: str) -> list[EventHandler]:
@@ -30,7 +31,9 @@ def parse_handlers(specification: str) -> list[EventHandler]:
         raise ConfigError(f"event handler {specification!r} has no script: write [FILTER=]SCRIPT")
     elements = [_normalize(element) for element in text.split(",") if element.strip()] or [EVERYTHING]
     try:
-        handlers = [EventHandler(element, EventFilter.parse(element), script) for element in elements]
+        handlers = [
+            EventHandler(element, EventFilter.parse(element), script, specification) for element in elements
+        ]
     except ValueError as error:
         raise ConfigError(
             f"event handler {specification!r}: {error}{_advice(specification, elements)}"

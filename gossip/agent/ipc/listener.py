@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import trio
 
+from gossip.agent.close_on_fork import close_on_fork
 from gossip.agent.config.endpoint import Endpoint
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
@@ -31,6 +32,7 @@ class RpcListener:
     def __init__(self, listener: socket.socket, path: Path | None = None) -> None:
         listener.listen(BACKLOG)
         self._listener = trio.socket.from_stdlib_socket(listener)
+        close_on_fork(self._listener)
         self._path = path
         self._inode = path.stat().st_ino if path else 0
         name = listener.getsockname()
@@ -40,6 +42,7 @@ class RpcListener:
     async def accept(self) -> trio.SocketStream:
         """Wait for the next client. Raises `OSError` if the process has no free descriptor."""
         connection, _ = await self._listener.accept()
+        close_on_fork(connection)  # a subscriber must notice when the agent stops
         if self._path is None:
             # Without keepalive, a client that vanished would hold its connection slot forever.
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

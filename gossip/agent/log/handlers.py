@@ -224,6 +224,35 @@ def logging_to_stderr(log_format: str, level: str) -> Iterator[StderrHandler]:
         handler.close()
 
 
+class _MessageWithFields(str):
+    """A record's `msg` that still equals the plain message, but is printed with the record's fields."""
+
+    fields = ""
+
+    def __str__(self) -> str:
+        return self + self.fields
+
+
+@contextmanager
+def fields_in_messages(logger: logging.Logger) -> Iterator[None]:
+    """Append the fields of `logger`'s records to their messages, for the formatters of a host program.
+
+    The standard library's formatters ignore `extra`, so they would show no member, address or reason.
+    """
+
+    def append_fields(record: logging.LogRecord) -> bool:
+        if type(record.msg) is str and not record.args:
+            record.msg = message = _MessageWithFields(record.msg)
+            message.fields = _pairs(record)
+        return True
+
+    logger.addFilter(append_fields)
+    try:
+        yield
+    finally:
+        logger.removeFilter(append_fields)
+
+
 def _log_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
     where = f"{unraisable.object!r:.200}"
     log.error(unraisable.err_msg or "exception ignored", exc_info=unraisable.exc_value, extra={"in": where})
@@ -236,6 +265,8 @@ def _severity(record: logging.LogRecord) -> str:
 
 def _message(record: logging.LogRecord) -> str:
     text = record.getMessage()
+    if isinstance(record.msg, _MessageWithFields):
+        text = text.removesuffix(record.msg.fields)
     if record.exc_info and record.exc_info[1] is not None:
         error = record.exc_info[1]
         text = f"{text}: {type(error).__name__}: {error}"

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator
 import trio
 from msgspec import Struct
 
+from gossip.agent.close_on_fork import close_on_fork
 from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError, os_reason
 from gossip.wire.address import Address
@@ -61,6 +62,8 @@ class Transport:
     def __init__(self, udp: socket.socket, listener: socket.socket) -> None:
         self._udp = udp
         self._listener = trio.socket.from_stdlib_socket(listener)
+        close_on_fork(self._udp)
+        close_on_fork(self._listener)
         self._is_ipv6 = udp.family == socket.AF_INET6
         name = udp.getsockname()
         self.address = Address(name[0], name[1])

@@ -18,14 +18,19 @@ from gossip.drain.releases import deploy_tags, release_tags
 
 MAX_BYTES = 4096
 PRIVATE = 0o700
+SHARED_MEMORY = "/dev/shm"  # noqa: S108 - see is_private
+"""A directory that is writable even in a container with a read-only or empty root file system."""
 
 
 def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
     """Return the file for the holds of the member with this name and gossip address."""
     if (keyring := saved_keyring_path(environ)) is not None:  # the unit's state directory
         return keyring.with_name("holds.json")
-    default = "/run" if os.geteuid() == 0 else environ.get("TMPDIR") or "/tmp"  # noqa: S108 - see _is_private
-    directory = Path(environ.get("XDG_RUNTIME_DIR") or default, f"gossip-holds-{os.geteuid()}")
+    default = "/run" if os.geteuid() == 0 else environ.get("TMPDIR") or "/tmp"  # noqa: S108 - see is_private
+    runtime = environ.get("XDG_RUNTIME_DIR") or default
+    if not os.access(runtime, os.W_OK) and os.access(SHARED_MEMORY, os.W_OK):
+        runtime = SHARED_MEMORY
+    directory = Path(runtime, f"gossip-holds-{os.geteuid()}")
     return directory / f"{crc32(f'{name} {address}'.encode(errors='replace')):08x}.json"
 
 
@@ -43,11 +48,11 @@ def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
 def _read(path: Path) -> tuple[dict[str, str], bool]:
     """Return the saved tags, and whether they are of this boot. A missing or damaged file has no tags."""
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
-        if _is_private(path.parent):
+        if is_private(path.parent):
             with path.open("rb") as file:
                 saved = json.loads(file.read(MAX_BYTES))
             tags = {tag: value for tag, value in saved["holds"].items() if isinstance(value, str)}
-            return tags, saved["boot"] == _boot()
+            return tags, saved["boot"] == boot_id()
     return {}, False
 
 
@@ -62,17 +67,18 @@ def save_tags(path: Path, all_tags: Mapping[str, str]) -> None:
         path.unlink(missing_ok=True)
         return
     path.parent.mkdir(mode=PRIVATE, exist_ok=True)
-    if not _is_private(path.parent):
+    if not is_private(path.parent):
         raise PermissionError(f"another user can write to {path.parent}")
-    replace_file(path, json.dumps({"boot": _boot(), "holds": tags}).encode(), prefix=f".{path.name}.")
+    replace_file(path, json.dumps({"boot": boot_id(), "holds": tags}).encode(), prefix=f".{path.name}.")
 
 
-def _is_private(directory: Path) -> bool:
+def is_private(directory: Path) -> bool:
+    """Return whether only this user can write to `directory`."""
     status = directory.stat()
     return status.st_uid == os.geteuid() and not status.st_mode & 0o022
 
 
-def _boot() -> str:
+def boot_id() -> str:
     """Return a text that changes when the machine reboots, or when this container restarts."""
     parts = []
     with suppress(OSError):

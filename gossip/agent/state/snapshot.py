@@ -22,6 +22,7 @@ from threading import Lock
 
 import trio
 
+from gossip.agent.close_on_fork import close_on_fork
 from gossip.agent.state.snapshot_format import (
     LEAVE,
     Clocks,
@@ -109,6 +110,7 @@ class SnapshotFile:
         if problem:
             self._log_write_error(problem)
         self._writing = Lock()  # an abandoned thread may still be writing
+        close_on_fork(self)
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Record the changes of members; see `gossip.agent.node.driver.Observer`."""
@@ -142,7 +144,12 @@ class SnapshotFile:
     def close(self) -> None:
         """Release the file for another agent."""
         if self._fd is not None:
-            os.close(self._fd)
+            fd, self._fd = self._fd, None
+            os.close(fd)
+
+    def fileno(self) -> int:
+        """Return the descriptor that holds the lock, or -1."""
+        return -1 if self._fd is None else self._fd
 
     # --- writing ------------------------------------------------------------------------------------------
 

@@ -8,12 +8,16 @@ import subprocess
 
 import pytest
 import trio
+import trio.testing
 
+from gossip.agent.event_handlers import process
 from gossip.agent.event_handlers.invocation import self_variables
-from gossip.agent.event_handlers.process import MAX_OUTPUT_BYTES, run_script
-from gossip.agent.event_handlers.scripts import MAX_QUEUED_EVENTS, EventScripts
+from gossip.agent.event_handlers.process import MAX_OUTPUT_BYTES
+from gossip.agent.event_handlers.schedule import MAX_QUEUED_EVENTS
+from gossip.agent.event_handlers.scripts import EventScripts
 from gossip.agent.event_handlers.specification import parse_handlers
 from gossip.errors import ConfigError, LocalProtocolError, RemoteProtocolError
+from gossip.original_environment import HIDDEN_PREFIX
 from gossip.serf.effects import UserEventReceived
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.serf_messages import UserEvent
@@ -40,6 +44,16 @@ def names(path):
 def handlers(*specifications):
     """Return an `EventScripts` that does not respond to queries."""
     return EventScripts(specifications, lambda query, payload: None)
+
+
+async def run_script(*arguments):
+    """Run a script, and close the pipe of its background jobs afterwards."""
+    background = process.BackgroundOutput()
+    async with trio.open_nursery() as nursery:
+        await nursery.start(background.run)
+        result = await process.run_script(*arguments, background)
+        nursery.cancel_scope.cancel()
+    return result
 
 
 def event(name="deploy", payload=b"", *, ltime=1, coalesce=False):
@@ -143,6 +157,41 @@ async def test_a_child_in_the_background_does_not_hold_up_its_script(tmp_path):
     os.kill(int(pid.read_text()), signal.SIGKILL)
 
 
+async def test_background_jobs_can_print_after_their_scripts_up_to_a_limit(tmp_path, monkeypatch, nursery):
+    monkeypatch.setattr(process, "KILL_DELAY", 0.01)
+    monkeypatch.setattr(process, "MAX_BACKGROUND_PIPES", 2)
+    background = process.BackgroundOutput()
+    await nursery.start(background.run)
+    job = "(until [ -e go ]; do sleep 0.05; done; head -c 200000 /dev/zero; echo $? >$1.new; mv $1.new $1) &"
+    results = [tmp_path / name for name in ("oldest", "second", "third")]
+    try:
+        for result in results:
+            script = f"cd {tmp_path}; set {result.name}; {job}"
+            assert await process.run_script(script, {}, b"", 3600, background) == (0, b"")
+        await trio.testing.wait_all_tasks_blocked()
+    finally:
+        (tmp_path / "go").touch()
+    await eventually(lambda: all(result.exists() for result in results), "the jobs to end")
+    assert [result.read_text() == "0\n" for result in results] == [False, True, True]
+
+
+async def test_script_gets_the_variables_that_the_launcher_hid(monkeypatch):
+    monkeypatch.delenv("PYTHONPATH", raising=False)
+    monkeypatch.setenv(f"{HIDDEN_PREFIX}PYTHONPATH", "/app")
+    status, output = await run_script(f"echo $PYTHONPATH; env | grep -c ^{HIDDEN_PREFIX}", {}, b"", 20)
+    assert (status, output) == (1, b"/app\n0\n")
+
+
+async def test_missing_shell_is_named_once(monkeypatch, caplog):
+    monkeypatch.setattr(process, "SHELL", "/no/bin/sh")
+    async with running("a", "127.0.31.3", event_handlers=("user=true",)) as a:
+        for _ in range(2):
+            a.send_event("deploy", coalesce=False)
+        await eventually(lambda: a.event_scripts.failed == 2, "two failures")
+    (line,) = [record for record in caplog.records if record.msg == "cannot start event script"]
+    assert line.reason.startswith("/no/bin/sh does not exist: event handlers need a shell")
+
+
 async def test_a_join_and_a_user_event_reach_the_script(tmp_path):
     shown = tmp_path / "shown"
     settings = {"event_handlers": (f"*={SHOW.format(shown)}",), "tags": {"role": "lb"}}
@@ -187,7 +236,8 @@ async def test_eight_scripts_run_at_once_and_a_ninth_waits(tmp_path):
     script = (
         f"{{ [ -e {go} ] && echo late || echo early; }} >> {started}; until [ -e {go} ]; do sleep 0.02; done"
     )
-    async with running("a", "127.0.31.3", event_handlers=(f"user={script}",) * 9) as a:
+    nine = tuple(f"user={script} # {number}" for number in range(9))
+    async with running("a", "127.0.31.3", event_handlers=nine) as a:
         a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
         await eventually(lambda: started.exists() and len(started.read_text().split()) == 8, "eight scripts")
         go.touch()

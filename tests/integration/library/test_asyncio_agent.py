@@ -3,6 +3,8 @@
 import asyncio
 import signal
 import socket
+import traceback
+from contextlib import closing
 from functools import wraps
 
 import pytest
@@ -105,14 +107,16 @@ async def test_failed_start_raises_before_the_block_starts(bad, error):
 async def test_exception_in_the_block_propagates_and_another_agent_can_follow():
     async def program():
         async with gossip.open_asyncio_agent(settings("a")) as agent:
-            raise KeyError(agent)
+            raise KeyError(agent, address(agent))
 
     with pytest.raises(KeyError) as caught:
         await program()
-    (stopped,) = caught.value.args
+    stopped, where = caught.value.args
     with pytest.raises(gossip.GossipError, match="agent a has stopped"):
         await stopped.wait_joined()
-    async with gossip.open_asyncio_agent(settings("b", bind=address(stopped))) as agent:
+    with pytest.raises(gossip.GossipError, match="agent a has stopped"):
+        stopped.members()
+    async with gossip.open_asyncio_agent(settings("b", bind=where)) as agent:
         assert names(agent) == ["b"]
         agent.stop()
 
@@ -127,3 +131,84 @@ async def test_agent_that_has_to_stop_ends_the_block(wait):
 
     with pytest.raises(gossip.StartError, match="agent a stopped: no seed answered in 2 attempts"):
         await program()
+
+
+@under_asyncio
+async def test_other_thread_can_stop_the_agent_but_not_change_it():
+    async with gossip.open_asyncio_agent(settings("a", tags={"v": "1"})) as agent:
+        calls = (
+            lambda: agent.set_tags({"v": "2"}),
+            lambda: agent.send_event("deploy"),
+            lambda: agent.check_member("a"),
+            lambda: agent.events().__enter__(),
+            lambda: asyncio.run(agent.wait_joined()),
+            lambda: asyncio.run(agent.leave()),
+        )
+        for call in calls:
+            with pytest.raises(gossip.GossipError, match="agent a runs in another thread"):
+                await asyncio.to_thread(call)
+        assert [member.tags for member in await asyncio.to_thread(agent.members)] == [{"v": "1"}]
+        with agent.events() as events:
+            await asyncio.to_thread(agent.stop)
+            assert [event.member.name async for event in events] == ["a"]
+    await asyncio.to_thread(agent.stop)
+
+
+@under_asyncio
+async def test_traceback_keeps_the_exception_that_the_block_was_handling():
+    async def program():
+        async with gossip.open_asyncio_agent(settings("a")):
+            try:
+                {}["first"]
+            except KeyError:
+                raise ValueError("second")  # noqa: B904 - the implicit chain is the subject
+
+    with pytest.raises(ValueError, match="second") as caught:
+        await program()
+    shown = "".join(traceback.format_exception(caught.value))
+    assert "KeyError: 'first'" in shown
+    assert "ExceptionGroup" not in shown
+
+
+@pytest.fixture
+def plain_loop():
+    """Yield a loop that runs without `asyncio.run`, and an agent that is open in it."""
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    with closing(asyncio.new_event_loop()) as loop:
+
+        def run(coroutine):
+            return loop.run_until_complete(asyncio.wait_for(coroutine, TIMEOUT))
+
+        async def hold(started):
+            async with gossip.open_asyncio_agent(settings("a")) as agent:
+                started.set_result(agent)
+                await asyncio.Event().wait()
+
+        started = loop.create_future()
+        block = loop.create_task(hold(started))
+        yield loop, run(started)
+        block.cancel()
+        run(asyncio.wait([block]))
+    assert signal.signal(signal.SIGINT, before) is signal.default_int_handler
+
+
+@pytest.mark.parametrize("during_trio_step", [False, True])
+def test_first_ctrl_c_interrupts_a_plain_loop_and_the_agent_survives(plain_loop, during_trio_step):
+    loop, agent = plain_loop
+    schedule = trio.lowlevel.current_trio_token().run_sync_soon if during_trio_step else loop.call_soon
+    schedule(signal.raise_signal, signal.SIGINT)
+    limit = loop.call_later(TIMEOUT, loop.stop)
+    with pytest.raises(KeyboardInterrupt):
+        loop.run_forever()
+    limit.cancel()
+    assert loop.run_until_complete(agent.query("unanswered", timeout=0.01)) == {}
+
+
+@pytest.mark.usefixtures("plain_loop")
+def test_agent_in_a_second_loop_of_the_thread_is_rejected():
+    async def program():
+        async with gossip.open_asyncio_agent(settings("b")):
+            pytest.fail("the agent has started")
+
+    with pytest.raises(gossip.StartError, match="another event loop of this thread already runs an agent"):
+        asyncio.run(program())

@@ -1,6 +1,7 @@
 """An agent embedded in a Trio program."""
 
 import logging
+import os
 import pickle
 import signal
 import socket
@@ -14,8 +15,11 @@ import trio.testing
 import gossip
 from gossip.agent import events as events_module
 from gossip.agent import service
+from gossip.agent.log.handlers import Logfmt
+from tests.integration.agent.harness import eventually
 from tests.integration.agent.keys_harness import OLD
 from tests.integration.library.harness import DEAD_SEED, address, names, settings
+from tests.support.isolation import free_block
 
 
 @asynccontextmanager
@@ -183,6 +187,54 @@ async def test_exception_in_the_block_propagates_unchanged():
     with pytest.raises(ZeroDivisionError):
         async with opened("a"):
             _ = 1 / 0
+
+
+async def test_traceback_keeps_the_exception_that_the_block_was_handling():
+    async def program():
+        async with opened("a"):
+            try:
+                {}["first"]
+            except KeyError:
+                raise ValueError("second")  # noqa: B904 - the implicit chain is the subject
+
+    with pytest.raises(ValueError, match="second") as caught:
+        await program()
+    assert isinstance(caught.value.__context__, KeyError)
+    assert not caught.value.__suppress_context__
+
+
+async def test_standard_formatter_shows_the_fields_once(caplog):
+    caplog.set_level(logging.INFO)
+    async with opened("a"), opened("b", retry_join=DEAD_SEED):
+        await eventually(lambda: "join failed: retrying" in caplog.text, "the failed join")
+    record = next(record for record in caplog.records if record.msg == "join failed: retrying")
+    for line in (logging.Formatter().format(record), Logfmt().format(record)):
+        assert line.count(" reason=") == 1
+        assert DEAD_SEED in line
+    assert 'msg="join failed: retrying" ' in Logfmt().format(record)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")  # Python 3.12 warns if there are threads
+async def test_forked_worker_keeps_no_port_and_no_lock(tmp_path):
+    host = f"{free_block()}.1"
+    held = {
+        "bind": f"{host}:7946",
+        "rpc_addr": f"{host}:7373",
+        "http": f"{host}:7374",
+        "snapshot_path": tmp_path / "snapshot",
+    }
+    ours, workers = socket.socketpair()
+    with ours, workers:
+        async with opened("a", **held):
+            if (worker := os.fork()) == 0:
+                ours.close()
+                workers.send(b"!")
+                workers.recv(1)  # returns when the test has closed its end
+                os._exit(0)
+            ours.recv(1)
+        async with opened("a", **held) as agent:
+            assert address(agent) == held["bind"]
+    await trio.to_thread.run_sync(os.waitpid, worker, 0)
 
 
 async def test_failed_join_raises_before_the_block_starts():
