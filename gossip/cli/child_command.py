@@ -22,6 +22,7 @@ from contextlib import ExitStack, suppress
 from gossip.backoff import Backoff
 from gossip.cli.process import SIGNALLED
 from gossip.errors import os_reason
+from gossip.original_environment import current_environment
 
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""
@@ -45,7 +46,7 @@ class ChildCommand:
 
     def __init__(self, arguments: Sequence[str], deploy_id: str, *, keeps_stdout_clean: bool = False) -> None:
         self._arguments = arguments
-        self._environ = {**os.environ, DEPLOY_VARIABLE: deploy_id}
+        self._environ = {**current_environment(), DEPLOY_VARIABLE: deploy_id}
         self._stdout = STDERR if keeps_stdout_clean else STDOUT
         self._process: subprocess.Popen[bytes] | None = None
         self._exit_code: int | None = None

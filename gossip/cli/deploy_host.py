@@ -1,4 +1,4 @@
-"""The real `gossip.drain.host.DeployHost`: an agent behind its IPC socket, this machine's clock, and signals.
+"""The real `gossip.deploy.host.DeployHost`: an agent behind its IPC socket, the clock, and signals.
 
 Every method blocks and none suspends, so `run_blocking` needs no event loop.
 """
@@ -16,9 +16,9 @@ from gossip.cli import service_probe
 from gossip.cli.child_command import ChildCommand, is_output_closed
 from gossip.cli.output import report_progress
 from gossip.cli.process import SIGNALLED
+from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
+from gossip.deploy.outcome import NOT_CONFIRMED
 from gossip.drain.holds import owner_event
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
-from gossip.drain.outcome import NOT_CONFIRMED
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
 from gossip.escape import one_line

@@ -7,7 +7,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from sys import byteorder
 
-from gossip.drain.host import ProbeResult
+from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.host_port import host_port
@@ -44,7 +44,7 @@ def _addresses(endpoint: Endpoint, *, is_own: bool) -> Iterator[Endpoint]:
     """
     yield endpoint
     if is_own and not _is_local(endpoint[0]):
-        for address, _ in _listeners(endpoint[1]):
+        for address, _ in listeners(endpoint[1]):
             if address.is_unspecified:
                 yield "127.0.0.1" if address.version == 4 else "::1", endpoint[1]
             elif not address.is_loopback:
@@ -107,10 +107,10 @@ def _result(request: str, status: int, host: str) -> ProbeResult:
 def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
     """Return the inodes of the sockets in this network namespace that accept connections for `endpoint`."""
     host, port = endpoint
-    return frozenset(inode for at, inode in _listeners(port) if at.is_unspecified or str(at) == host)
+    return frozenset(inode for at, inode in listeners(port) if at.is_unspecified or str(at) == host)
 
 
-def _listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
+def listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
     """Return the address and the inode of each socket that listens on `port`."""
     found = []
     for table in ("tcp", "tcp6"):

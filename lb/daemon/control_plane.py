@@ -13,7 +13,6 @@ from lb.api.server import SOCKET_NAME, serve
 from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller
-from lb.drain.responder import DrainResponder
 from lb.drift.monitor import DriftMonitor
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
@@ -23,6 +22,7 @@ from lb.haproxy.sync.status import GRACE
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.replication import DrainReplication
 from lb.operator_drain.store import DrainStore
+from lb.queries.responder import DrainResponder
 from lb.status.outcome import Outcomes
 from lb.status.reporter import StatusReporter, StatusSources
 

@@ -1,4 +1,1 @@
-"""Answers members that ask about their own servers.
-
-Only `responder` does I/O, and nothing here knows HAProxy.
-"""
+"""Decides when the servers of a member are drained. No module here does I/O."""

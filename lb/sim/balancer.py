@@ -45,10 +45,10 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.drain.open_queries import PendingResponse
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.policy.reconciler import PlanStep
+    from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import SocketAddress
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from gossip.deploy.soak import MAX_EXTENSION
 from gossip.drain.holds import Phase
 from gossip.drain.protocol import TAG, VERSION
-from gossip.drain.soak import MAX_EXTENSION
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE, deploy_limit
 from gossip.serf.tags import SERVICE
 from gossip.sim.actions import Link, OperatorCommand, Partition

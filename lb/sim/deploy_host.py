@@ -1,4 +1,4 @@
-"""The simulated `gossip.drain.host.DeployHost`: runs the real ``gossip deploy`` coroutine on virtual time.
+"""The simulated `gossip.deploy.host.DeployHost`: runs the real ``gossip deploy`` coroutine on virtual time.
 
 The deploy changes the tags of a simulated agent, and its Serf queries cross the simulated network. Its
 command stops the host's server, and starts the new release.
@@ -11,9 +11,9 @@ from random import Random
 from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
 
+from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.drain.direct import query_recipients
 from gossip.drain.holds import Phase, holds_in
-from gossip.drain.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.effects import QueryAnswered
 from gossip.serf.queries import QueryRequest
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from collections import deque
     from collections.abc import Callable, Collection, Coroutine, Generator, Mapping, Sequence
 
-    from gossip.drain.host import DeployHost
-    from gossip.drain.outcome import DeployOutcome, Options
+    from gossip.deploy.host import DeployHost
+    from gossip.deploy.outcome import DeployOutcome, Options
     from gossip.drain.targets import Endpoint
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
@@ -165,7 +165,7 @@ class SimulatedDeploy:
         self._agent = None
         return AgentLostError(str(reason))
 
-    # --- the methods of `gossip.drain.host.DeployHost`
+    # --- the methods of `gossip.deploy.host.DeployHost`
 
     def now(self) -> float:
         """Return the monotonic time."""

@@ -14,14 +14,14 @@ from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
-from lb.drain.backend_hosts import ABSENT_TIME
+from lb.deploy.backend_hosts import ABSENT_TIME
 from lb.sim.balancer import PLAN
 from lb.sim.roles import BACKEND, POOL
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from gossip.drain.outcome import DeployOutcome
+    from gossip.deploy.outcome import DeployOutcome
     from lb.policy.plan import Server
     from lb.sim.balancer import SimulatedBalancer
     from lb.sim.deploy_host import SimulatedDeploy, Site

@@ -9,10 +9,10 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.drain.cancel import cancel
-from gossip.drain.deploy import deploy as run_deploy
+from gossip.deploy.cancel import cancel
+from gossip.deploy.deploy import deploy as run_deploy
+from gossip.deploy.outcome import Options
 from gossip.drain.holds import Phase, Target
-from gossip.drain.outcome import Options
 from gossip.drain.releases import deploy_id
 from gossip.sim.cluster import NO_HOST
 from gossip.sim.executor import BLOCKED
@@ -25,7 +25,7 @@ from lb.sim.servers import Release
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from gossip.drain.outcome import DeployOutcome
+    from gossip.deploy.outcome import DeployOutcome
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host

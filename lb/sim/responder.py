@@ -1,4 +1,4 @@
-"""Runs the real `DrainQueries` of one load balancer on virtual time, as `lb.drain.responder` does on Trio."""
+"""Runs the real `DrainQueries` of a load balancer on virtual time, as `lb.queries.responder` does on Trio."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryReceived
 from gossip.sim.host import PauseMode
-from lb.drain.open_queries import DrainQueries
 from lb.policy.error_rate import ErrorRates
+from lb.queries.open_queries import DrainQueries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from gossip.serf.queries import IncomingQuery
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.drain.open_queries import PendingResponse
     from lb.policy.reconciler import Reconciler
     from lb.policy.view import Servers
+    from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedHAProxy
 
 IDLE_INTERVAL = 1.0

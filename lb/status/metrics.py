@@ -18,7 +18,7 @@ from lb.status.backends import error_ratio
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence, Set
 
-    from lb.drain.backend_hosts import StoppedRelease
+    from lb.deploy.backend_hosts import StoppedRelease
     from lb.policy.error_rate import ErrorRates
     from lb.policy.reconciler import Reconciler
     from lb.policy.view import Servers, ServerView

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from gossip.serf.members import SerfMember
-    from lb.drain.backend_hosts import StoppedRelease
+    from lb.deploy.backend_hosts import StoppedRelease
     from lb.policy.reconciler import Reconciler
 
 

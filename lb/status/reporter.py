@@ -32,7 +32,7 @@ from gossip.errors import LocalProtocolError
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.settings.duration import Seconds
 from lb.decision_log import waits_and_remedies
-from lb.drain.backend_hosts import Snapshot, StoppedRelease
+from lb.deploy.backend_hosts import Snapshot, StoppedRelease
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.offload import offload
 from lb.policy.decision import PolicyPhase

@@ -19,7 +19,13 @@ AREAS = {
     "tests/unit/serf": ["gossip/serf/*"],
     "tests/unit/lb/policy": ["lb/policy/*"],
     "tests/unit/lb/render": ["lb/haproxy/render/*"],
-    "tests/unit/drain tests/unit/lb/drain tests/unit/lb/status": ["gossip/drain/*", "lb/drain/*"],
+    "tests/unit/drain tests/unit/deploy tests/unit/lb/deploy tests/unit/lb/queries tests/unit/lb/status": [
+        "gossip/drain/*",
+        "gossip/deploy/*",
+        "lb/drain/*",
+        "lb/deploy/*",
+        "lb/queries/*",
+    ],
     "tests/unit/lb/sync": [f"lb/haproxy/sync/{name}.py" for name in ("next_action", "server_diff", "status")],
     "tests/unit/lb/view": [
         "lb/haproxy/sync/admin_state_rules.py",
@@ -28,7 +34,7 @@ AREAS = {
     ],
 }
 """The source files that each test directory must cover."""
-OMITTED = "lb/drain/responder.py"
+OMITTED = "lb/queries/responder.py"
 """The Trio task around the drain decisions. Integration tests run it."""
 
 EXCLUDED_LINES = (

@@ -16,6 +16,7 @@ from gossip.cli.program import INVALID_USAGE, version_option
 COMMAND_TABLE: CommandTable = {
     "Run": {
         "agent": "Run the agent on this host",
+        "run": "Run an application together with an agent",
         "join": "Join a cluster",
         "leave": "Leave the cluster and stop the agent",
     },
@@ -24,6 +25,7 @@ COMMAND_TABLE: CommandTable = {
         "cancel": "Cancel the waiting deploys of a service",
         "drain": "Stop traffic to this host",
         "undrain": "Resume traffic to this host",
+        "ready": "Check or wait until this host is in rotation",
         "weight": "Show or change this host's share of the traffic",
     },
     "Inspect": {

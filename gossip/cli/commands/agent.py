@@ -43,13 +43,27 @@ def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -
     return 0
 
 
-def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
+def _run(
+    flags: Mapping[str, object],
+    config_files: tuple[Path, ...],
+    port_timeout: float | None,
+    needs_address: bool,
+) -> int:
     from gossip.agent.process_tuning import import_trio, postpone_collections
 
     postpone_collections()
     import_trio()
-    from gossip.agent.service import main
+    from gossip.agent.service import PROGRAM, main, refuse
 
+    if port_timeout is not None:
+        from gossip.agent.config.sources import load_config
+        from gossip.cli.supervised_agent import wait_until_joinable
+        from gossip.errors import ConfigError
+
+        try:
+            wait_until_joinable(load_config(flags, config_files), port_timeout, needs_address=needs_address)
+        except ConfigError as error:
+            return refuse(PROGRAM, error)
     return main(flags, config_files)
 
 
@@ -69,7 +83,16 @@ def _run(flags: Mapping[str, object], config_files: tuple[Path, ...]) -> int:
 @click.command(cls=SettingsCommand, settings=_flags, without_flag=_without_flag)
 @config_files_option
 @print_config_option
-def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object) -> int:
+@click.option("--wait-for-port", type=float, hidden=True)  # both are for the parent process of `gossip run`
+@click.option("--wait-for-address", is_flag=True, hidden=True)
+def agent(
+    *,
+    config_files: tuple[Path, ...],
+    print_config: bool,
+    wait_for_port: float | None,
+    wait_for_address: bool,
+    **flags: object,
+) -> int:
     """Run the agent until SIGINT, SIGTERM or 'gossip leave' stops it.
 
     A setting can also be an environment variable or a key in a configuration file: --retry-join is
@@ -77,4 +100,4 @@ def agent(*, config_files: tuple[Path, ...], print_config: bool, **flags: object
     """
     if print_config:
         return _print_config(flags, config_files)
-    return run_on_linux("gossip agent", lambda: _run(flags, config_files))
+    return run_on_linux("gossip agent", lambda: _run(flags, config_files, wait_for_port, wait_for_address))

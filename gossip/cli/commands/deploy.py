@@ -14,8 +14,8 @@ from gossip.errors import CommandFailedError, ConfigError, os_reason
 from gossip.settings.duration import parse_duration
 
 if TYPE_CHECKING:
-    from gossip.drain.host import DeployHost
-    from gossip.drain.outcome import DeployOutcome, Options
+    from gossip.deploy.host import DeployHost
+    from gossip.deploy.outcome import DeployOutcome, Options
 
     Procedure = Callable[[DeployHost, Options], Coroutine[None, None, DeployOutcome]]
 
@@ -40,14 +40,25 @@ def _checks(_ctx: click.Context, param: click.Parameter, texts: Sequence[str]) -
     return tuple(filter(None, texts))
 
 
-def _duration_option(name: str, default: str, text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+def duration_option(name: str, default: str, text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+    """Return a flag that takes a duration, and passes it in seconds. `text` is its help."""
     return click.option(
         name, metavar="DURATION", default=default, show_default=True, callback=_duration, help=text
     )
 
 
+def path_option(text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
+    """Return the flag ``--check``, with the help `text`."""
+    return click.option("--check", metavar="PATH", multiple=True, callback=_checks, help=text)
+
+
 def common_options(command: Callable[P, R]) -> Callable[P, R]:
     """Add the flags that deploy, drain and undrain share."""
+    return target_options(format_option(agent_options(command)))
+
+
+def target_options(command: Callable[P, R]) -> Callable[P, R]:
+    """Add the flags that choose the services and the load balancers."""
     service = click.option(
         "--service",
         metavar="NAME[=PORT]",
@@ -64,23 +75,19 @@ def common_options(command: Callable[P, R]) -> Callable[P, R]:
     require_all = click.option(
         "--require-all-balancers", is_flag=True, help="Fail if any load balancer has left or failed."
     )
-    return service(role_tag(require_all(format_option(agent_options(command)))))
+    return service(role_tag(require_all(command)))
 
 
-drain_timeout = _duration_option(
+drain_timeout = duration_option(
     "--drain-timeout",
     "60s",
     "How long to wait for requests in flight. After that, the command goes on with a warning.",
 )
-up_timeout = _duration_option(
+up_timeout = duration_option(
     "--up-timeout", "120s", "How long to wait until every load balancer uses the services again."
 )
-check_option = click.option(
-    "--check",
-    metavar="PATH",
-    multiple=True,
-    callback=_checks,
-    help="A service gets traffic only after GET PATH returns 2xx, or 3xx with a warning. The request has the "
+check_option = path_option(
+    "A service gets traffic only after GET PATH returns 2xx, or 3xx with a warning. The request has the "
     "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable.",
 )
 
@@ -105,10 +112,10 @@ check_option = click.option(
 )
 @click.option("--force", is_flag=True, help="Deploy even if the release has been stopped.")
 @check_option
-@_duration_option(
+@duration_option(
     "--soak", "0s", "Watch the new release for this long, and drain it if it has more 5xx than its peers."
 )
-@_duration_option("--turn-timeout", "30m", "How long to wait for the deploys of other hosts.")
+@duration_option("--turn-timeout", "30m", "How long to wait for the deploys of other hosts.")
 @drain_timeout
 @up_timeout
 @common_options
@@ -118,7 +125,7 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
     COMMAND restarts or replaces the services. Hosts that deploy at the same time take turns. If COMMAND fails
     after it has replaced a service, or the new release is unhealthy, the service stays drained.
     """
-    from gossip.drain.deploy import deploy  # `gossip --help` must not pay for these imports
+    from gossip.deploy.deploy import deploy  # `gossip --help` must not pay for these imports
 
     return _run(deploy, flags, command)
 
@@ -140,7 +147,7 @@ def cancel(*, service: str, **flags: Any) -> int:  # noqa: ANN401
     A deploy whose command has started finishes. A deploy that starts later is not cancelled, so also stop the
     script or job that starts the deploys.
     """
-    from gossip.drain.cancel import cancel
+    from gossip.deploy.cancel import cancel
 
     return _run(cancel, flags | {"service": [service]})
 
@@ -158,7 +165,7 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
     The drain lasts until 'gossip undrain' or a reboot. To drain a member by its name from a load balancer,
     use 'gossip-lb drain'.
     """
-    from gossip.drain.manual import drain
+    from gossip.deploy.manual import drain
 
     return _run(drain, flags)
 
@@ -183,7 +190,7 @@ def undrain(**flags: Any) -> int:  # noqa: ANN401
 
     To end a 'gossip-lb drain', run 'gossip-lb undrain NAME' on a load balancer.
     """
-    from gossip.drain.manual import undrain
+    from gossip.deploy.manual import undrain
 
     main_pid = os.environ.get("MAINPID", "")  # set by systemd for ExecStartPost
     return _run(undrain, flags, service_pid=int(main_pid[:9]) if main_pid.isdecimal() else 0)
@@ -197,9 +204,9 @@ def _run(
 
     from gossip.cli.child_command import DEPLOY_VARIABLE, ChildCommand
     from gossip.cli.deploy_host import RealHost, run_blocking
+    from gossip.deploy.host import AgentLostError, Interrupted
+    from gossip.deploy.outcome import Options
     from gossip.drain.holds import holds_in
-    from gossip.drain.host import AgentLostError, Interrupted
-    from gossip.drain.outcome import Options
     from gossip.drain.releases import deploy_id
     from gossip.drain.targets import all_targets, parse_target
 
@@ -232,7 +239,7 @@ def _run(
 
 def _run_nested(command: Sequence[str]) -> int:
     """Run the command of a deploy inside another deploy, which it would otherwise wait for forever."""
-    from gossip.drain.outcome import NOT_RUN
+    from gossip.deploy.outcome import NOT_RUN
 
     report_progress("an outer deploy has already drained these services: only running the command")
     try:

@@ -64,7 +64,7 @@ class Supervisor:
     `on_exit` is called each time the supervised master exits unexpectedly.
     """
 
-    def __init__(  # noqa: PLR0913, PLR0917 - three are optional
+    def __init__(
         self,
         command: Sequence[str],
         config: Path,

@@ -17,7 +17,7 @@ from pathlib import Path
 from threading import Lock
 
 from gossip.agent.leave_drain import BUDGET, LEAVE_TIME
-from lb.drain.open_queries import MARGIN
+from lb.queries.open_queries import MARGIN
 from tests.e2e.availability.clients import LINES_PORT, RPC_PORT
 from tests.e2e.availability.oracle import Record, Span
 from tests.support.certificates import issue

@@ -1,7 +1,7 @@
 """Load balancers announce the version of their drain protocol in a tag, which is compared as a number."""
 
-from gossip.drain.balancers import known_balancers
-from gossip.drain.host import ClusterView, MemberView
+from gossip.deploy.balancers import known_balancers
+from gossip.deploy.host import ClusterView, MemberView
 from gossip.drain.protocol import TAG
 
 

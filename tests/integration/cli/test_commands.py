@@ -280,7 +280,8 @@ def test_every_flag_of_the_agent_is_a_key_of_its_configuration():
     from gossip.agent.config.settings import AgentConfig
     from gossip.cli.commands.agent import agent as command
 
-    names = {param.name for param in command.params} - {"print_config", "config_files", "role"}
+    documented = {param.name for param in command.params if not param.hidden}
+    names = documented - {"print_config", "config_files", "role"}
     assert names <= set(AgentConfig.__struct_fields__)
 
 

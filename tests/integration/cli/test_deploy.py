@@ -1,7 +1,7 @@
 """What only a real ``gossip deploy`` process shows: signals, closed output, exit codes and real probes.
 
 The agent runs in this process, and its load balancer gives one verdict to every question. The decisions of a
-deploy are tested in tests/unit/drain.
+deploy are tested in tests/unit/deploy.
 """
 
 import signal

@@ -176,7 +176,7 @@ def test_images_have_the_libraries_of_the_lock_file_and_no_others():
     def pins(file: Path) -> dict[str, str]:
         return dict(re.findall(r"^([a-z0-9-]+)==(\S+) \\$", file.read_text(), re.MULTILINE))
 
-    everything, images = pins(ROOT / "requirements.lock"), pins(ROOT / "images" / "requirements.lock")
+    everything, images = pins(ROOT / "requirements" / "dev.lock"), pins(ROOT / "images" / "requirements.lock")
     assert images.items() <= everything.items()
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     wanted = project["dependencies"] + project["optional-dependencies"]["lb"]

@@ -9,7 +9,7 @@ from gossip.agent.holds import HoldKeeper
 from gossip.agent.state.holds_file import restore_tags
 from gossip.drain.hold_watch import RESTART_GRACE, WATCH_INTERVAL
 from gossip.drain.holds import Kind, Phase, holds_in, owner_event, with_holds
-from tests.unit.drain.virtual_host import WEB, hold
+from tests.unit.deploy.virtual_host import WEB, hold
 
 pytestmark = pytest.mark.trio
 

@@ -24,7 +24,7 @@ def set_budget(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
     """Let leaves take this long: on a busy machine longer than in reality."""
     for module in ("gossip.agent.leave_drain", "gossip.agent.agent"):
         monkeypatch.setattr(f"{module}.BUDGET", seconds)
-    monkeypatch.setattr("lb.drain.open_queries.MAX_WAIT", seconds)
+    monkeypatch.setattr("lb.queries.open_queries.MAX_WAIT", seconds)
 
 
 @pytest.fixture(autouse=True)

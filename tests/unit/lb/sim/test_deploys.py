@@ -2,15 +2,15 @@
 
 import pytest
 
+from gossip.deploy.outcome import Result
 from gossip.drain import turns
-from gossip.drain.outcome import Result
 from gossip.drain.protocol import TAG, VERSION
 from gossip.sim.actions import OperatorCommand
 from gossip.sim.scenario import Scenario, read_scenario
-from lb.drain import turn_report
-from lb.drain.hold_inquiry import FreshCheck
+from lb.deploy import turn_report
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
+from lb.queries.hold_inquiry import FreshCheck
 from lb.sim.deploy_generator import generate_any, generate_deploys
 from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL

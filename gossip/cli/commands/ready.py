@@ -1,0 +1,89 @@
+"""``gossip ready``: the flags. `gossip.deploy.ready` has the procedure."""
+
+import os
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from gossip.cli.commands.deploy import ID_BYTES, duration_option, path_option, target_options
+from gossip.cli.go_flags import SerfCommand
+from gossip.cli.help import documented
+from gossip.cli.program import DONE
+from gossip.cli.rpc_options import agent_options
+from gossip.errors import CommandFailedError, os_reason
+from gossip.escape import one_line
+
+if TYPE_CHECKING:
+    from gossip.deploy.host import DeployHost
+    from gossip.deploy.outcome import Options
+
+
+@documented(
+    "gossip ready --wait 60s --soak 30s",
+    "gossip ready --service web=172.18.0.5:8000",
+    "# As a container's health check",
+    "gossip ready --remember",
+    exit_codes={
+        0: "Every load balancer has the services in rotation.",
+        1: "Not ready, or the agent cannot be reached. The last line says why.",
+    },
+)
+@click.command(cls=SerfCommand)
+@duration_option("--wait", "0s", "How long to wait. The load balancers always get 5s for a new health check.")
+@duration_option(
+    "--soak", "0s", "Then watch the services for this long, and fail if they have more 5xx than their peers."
+)
+@path_option("Also require that GET PATH returns 2xx or 3xx, as in 'gossip deploy'. Repeatable.")
+@click.option(
+    "--remember",
+    is_flag=True,
+    help="After the first success, test only the services' ports and --check, until the container or the "
+    "machine restarts. An outage of the load balancers then fails no health check.",
+)
+@target_options
+@agent_options
+def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags: Any) -> int:  # noqa: ANN401
+    """Succeed if every load balancer has this member's services in rotation.
+
+    The command changes nothing. On a load balancer that has no services of its own, it succeeds once the load
+    balancer has joined another member.
+    """
+    from gossip.cli.deploy_host import RealHost, run_blocking  # `gossip --help` must not pay for these
+    from gossip.deploy.host import AgentLostError
+    from gossip.deploy.outcome import Options, RolloutError
+    from gossip.deploy.ready import ready
+    from gossip.drain.targets import parse_target
+    from gossip.ipc.address import parse_agent_address
+
+    parse_agent_address(rpc_addr)  # a malformed address is an invalid flag, not a reason to wait
+    services = tuple(map(parse_target, flags.pop("service")))
+    options = Options(id=os.urandom(ID_BYTES).hex(), services=services, up_timeout=wait, **flags)
+    host = RealHost((rpc_addr, rpc_auth), options.id, None)
+    try:
+        if remember:
+            message = run_blocking(_ready_once(host, options, rpc_addr))
+        else:
+            message = run_blocking(ready(host, options)).message
+    except RolloutError as error:
+        raise CommandFailedError(f"not ready: {error}") from None
+    except AgentLostError as error:
+        raise CommandFailedError(f"not ready: the agent does not respond: {error}") from None
+    click.echo(f"ready: {one_line(message)}")
+    return DONE
+
+
+async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> str:
+    """Query the load balancers unless an earlier command has succeeded. Return what is true."""
+    from gossip.cli.confirmation_file import confirmation_path, load_confirmation, save_confirmation
+    from gossip.deploy.ready import ready, still_ready
+
+    path = confirmation_path(f"{rpc_addr} {options.services} {options.check} {options.soak}")
+    if (earlier := load_confirmation(path)) is not None:
+        return await still_ready(host, options, earlier)
+    confirmation = await ready(host, options)
+    try:
+        save_confirmation(path, confirmation)
+    except OSError as error:
+        advice = "set XDG_RUNTIME_DIR to a writable directory"
+        host.log(f"warning: cannot remember this success in {path.parent}: {os_reason(error)}: {advice}")
+    return confirmation.message

@@ -1,0 +1,144 @@
+"""The start of an agent under ``gossip run`` or ``init``: it waits for the application before it joins.
+
+The parent does not read the agent's settings. So the agent validates them, waits for the ports that they
+name, and reports each step to the parent (`gossip.run.reports`).
+"""
+
+import ctypes
+import logging
+import math
+import os
+import signal
+import threading
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.leave_drain import BUDGET
+from gossip.agent.log.handlers import logging_to_stderr
+from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
+from gossip.agent.readiness import check_ready_fd
+from gossip.cli.service_probe import listeners, probe
+from gossip.drain.holds import ROLE_PREFIX, Target
+from gossip.drain.protocol import ROLE
+from gossip.drain.targets import Endpoint, all_targets, endpoints
+from gossip.host_port import parse_port
+from gossip.run import reports
+from gossip.settings.duration import Seconds
+
+PR_SET_PDEATHSIG = 1
+MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.025, 1.0
+POLL_INTERVAL_SHARE = 0.02
+"""The poll interval is this share of the time waited so far, so that a worker's agent is almost idle."""
+CLOSED_WARN_AFTER = 60.0
+LOOPBACK_WARN_AFTER = 2.0
+"""Seconds for which a port must be open only on loopback, because the other listeners may follow."""
+
+log = logging.getLogger("gossip.agent")
+
+
+def wait_until_joinable(config: AgentConfig, port_timeout: float, *, needs_address: bool) -> None:
+    """Return when the agent may join. Reports go to `config.ready_fd`.
+
+    Args:
+        config: The agent's settings.
+        port_timeout: Seconds after which the agent joins although no port accepts connections.
+        needs_address: Whether to wait until this host has an address other than loopback.
+
+    Raises:
+        ConfigError: `config.ready_fd` is not open.
+    """
+    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)  # leave if the parent is killed
+    # The readiness notification closes its descriptor, and the application may open its port after that.
+    check_ready_fd(config.ready_fd)
+    parent = None if config.ready_fd is None else os.dup(config.ready_fd)
+    _report(parent, f"{reports.SETTINGS} {BUDGET} {config.log_format}")
+    while needs_address and not _has_address():
+        time.sleep(MAX_POLL_INTERVAL / 2)
+    ports = application_ports(config, os.environ, needs_service=port_timeout == math.inf)
+    if ports:
+        with logging_to_stderr(config.log_format, config.log_level):
+            is_serving = _wait_for_port(ports, port_timeout, warns=True)
+        if is_serving:
+            _report(parent, reports.SERVING)
+        else:
+            threading.Thread(target=_report_late_port, args=(ports, parent), daemon=True).start()
+    _report(parent, reports.JOINING)
+
+
+def application_ports(
+    config: AgentConfig, environ: Mapping[str, str], *, needs_service: bool
+) -> list[Endpoint]:
+    """Return the endpoints of the member's services and of its port tag, and the port in the variable PORT.
+
+    The host is "" for any address of this host. PORT is for an application that is advertised with a
+    published port. With `needs_service`, PORT does not count for a member that advertises no port.
+    """
+    own = (config.advertise_endpoint or config.bind_endpoint).host
+    host = "" if own in UNSPECIFIED else own
+    targets = (*all_targets(config.tags, ROLE), Target(ROLE_PREFIX + ROLE))
+    found = endpoints(config.tags, host, targets)
+    if needs_service and not found:
+        return []
+    if port := parse_port(environ.get("PORT", "")):
+        found.append((host, port))
+    return list(dict.fromkeys(found))
+
+
+def _wait_for_port(ports: list[Endpoint], timeout: float, *, warns: bool) -> bool:
+    """Return whether one of `ports` has accepted a connection within `timeout` seconds."""
+    began = time.monotonic()
+    loopback_since = math.inf
+    while not any(map(_accepts_connections, ports)):
+        waited = time.monotonic() - began
+        if waited >= timeout:
+            return False
+        if warns:
+            on_loopback = [port for _, port in ports if _is_loopback_only(port)]
+            loopback_since = min(loopback_since, waited) if on_loopback else math.inf
+            if waited - loopback_since >= LOOPBACK_WARN_AFTER:
+                fields = {"port": on_loopback[0], "remedy": "make the application listen on 0.0.0.0"}
+                log.warning("the application listens only on loopback: waiting to join", extra=fields)
+                warns = False
+            elif waited >= CLOSED_WARN_AFTER:
+                fields = {"ports": ",".join(str(port) for _, port in ports), "after": Seconds(waited)}
+                log.warning("the application's port is closed: waiting to join", extra=fields)
+                warns = False
+        time.sleep(min(max(waited * POLL_INTERVAL_SHARE, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+    return True
+
+
+def _report_late_port(ports: list[Endpoint], parent: int | None) -> None:
+    _wait_for_port(ports, math.inf, warns=False)
+    _report(parent, reports.SERVING)
+
+
+def _accepts_connections(endpoint: Endpoint) -> bool:
+    """Look for a listener first, because a connection without a request shows in the application's log."""
+    host, port = endpoint
+    for address, _ in listeners(port):
+        is_reachable = str(address) == host if host else not address.is_loopback
+        if is_reachable or address.is_unspecified:
+            return True
+    return bool(host) and not probe(endpoint, "", {}, is_own=True).problem
+
+
+def _is_loopback_only(port: int) -> bool:
+    addresses = [address for address, _ in listeners(port)]
+    return bool(addresses) and all(address.is_loopback for address in addresses)
+
+
+def _has_address() -> bool:
+    addresses = (ip_address(text) for _, text in interface_addresses())
+    return any(not address.is_loopback and not address.is_link_local for address in addresses)
+
+
+def _report(parent: int | None, line: str) -> None:
+    """Write a line to the parent. If the parent has died, stop as its death would have stopped this agent."""
+    if parent is not None:
+        with suppress(BrokenPipeError):
+            os.write(parent, f"{line}\n".encode())
+            return
+        os.kill(os.getpid(), signal.SIGTERM)

@@ -1,0 +1,312 @@
+"""``gossip deploy``: runs a command while the host's services are out of rotation.
+
+1. **Turn.** Wait until fewer than ``max_unavailable`` deploys are ahead (`gossip.deploy.queue`). Until the
+   command starts, a failure, an operator, a later deploy or a stopped release can cancel the deploy.
+2. **Drain.** Wait until no load balancer has a request at the services.
+3. **Run** the command.
+4. **Check.** Wait until each service accepts connections or passes ``--check``. Then wait until every load
+   balancer uses it, after a health check that began after the command ended.
+5. **Soak**, if requested: keep the turn, and compare the services' 5xx rate with that of their peers.
+
+A failure before the command changes nothing, and ends the hold. After that, a service returns to rotation
+only if it is known to be healthy or untouched. The hold stays on the other services, in the phase ``failed``.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, DeployHost, Interrupted
+from gossip.deploy.outcome import FAILURES, NOT_RUN, DeployOutcome, Options, Result, RolloutError, as_error
+from gossip.deploy.queue import Queue
+from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
+from gossip.drain.hold_query import Verdict
+from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
+from gossip.drain.protocol import HOLD_VERSION
+from gossip.drain.targets import endpoints
+
+VIEW_INTERVAL = 0.5
+"""Seconds between two reads of the agent's tags while the command runs."""
+LEFTOVER_TIME = 30.0
+"""Seconds to wait for processes that the command has left behind, unless they have replaced the services."""
+CANCEL_TIME = 8.0
+"""Seconds for which a failure stays visible to deploys that are waiting, even if nothing stays drained."""
+RECHECK_TIME = 8.0
+"""Seconds to find out which of several services pass their health checks, after one of them has failed."""
+UNDRAIN_TIME = 3.0
+"""Seconds in which a systemd unit that the command has started may end a drain from before the deploy."""
+MAX_REASON = 80
+"""Characters of the reason that a failed hold keeps. All tags of a member share 512 bytes."""
+
+
+async def deploy(host: DeployHost, options: Options) -> DeployOutcome:
+    """Run the host's command with its services drained.
+
+    Raises:
+        AgentLostError: the agent did not respond at the start.
+        ConfigError: the host has no such service, or no room for the name of the release.
+    """
+    steps = await Steps.begin(host, options)
+    await steps.wait_for_join()
+    await steps.choose()
+    return await _Deploy(steps).run()
+
+
+class _Deploy:
+    def __init__(self, steps: Steps) -> None:
+        self._steps = steps
+        self._host = steps.host
+        self._has_started = False
+        self._listeners: dict[Target, object] = {}  # before the command
+        self._untouched: set[Target] = set()  # known to run the same processes as before the command
+        self._healthy: set[Target] = set()  # have passed the local check after the command
+
+    async def run(self) -> DeployOutcome:
+        steps, error = self._steps, None
+        try:
+            hold = await self._take_out()
+            await self._run_command()
+            message = await self._bring_back(hold)
+            await steps.own.publish(None)
+        except FAILURES as failure:
+            error = as_error(failure, Result.UNCONFIRMED if self._has_started else Result.NOT_STARTED)
+        if error is None:
+            drained = await self._drained_by_others()
+            return steps.outcome(None, message, changed=True, drained=drained)
+        drained = await self._clean_up(error)
+        return steps.outcome(error, self._explain(error, drained), changed=self._has_started, drained=drained)
+
+    async def _take_out(self) -> Hold:
+        steps = self._steps
+        view = await steps.own.view()
+        hold = await steps.new_hold(Kind.DEPLOY, Phase.CLAIMING)
+        queue = Queue(steps, hold, view)
+        steps.require_wanted = queue.require_wanted
+        self._host.log(f"start: deploying {_subject(hold, steps.targets)} on {view.me.name}")
+        await steps.warn_without_balancers()
+        timeout = steps.options.drain_timeout
+        while True:
+            hold = await queue.wait(hold)
+            await steps.learn_check_headers()
+            began = self._host.now()
+            if (running := await steps.drain(hold, max(0.0, timeout))) is not None:
+                break
+            timeout -= self._host.now() - began
+            since = max(hold.since, int(self._host.wall_time() * 1000))
+            hold = replace(hold.in_phase(Phase.WAITING), since=since)
+            await steps.let_others_go_first(hold)
+        versions = steps.balancers.versions
+        if versions and not steps.confirmed_by and versions.keys() - steps.balancers.absent.keys():
+            advice = "check the service's name and address with 'gossip-lb status'"
+            raise RolloutError(
+                Result.NOT_STARTED, f"no load balancer has a server for {hold.services}: {advice}"
+            )
+        await steps.own.advance(running)
+        await steps.confirm_running(running)
+        return running
+
+    async def _run_command(self) -> None:
+        steps, host = self._steps, self._host
+        view = await steps.held_view()
+        self._listeners = {target: self._listener(target, view) for target in steps.targets}
+        # A service that an earlier deploy has left broken must not return just because nothing touched it.
+        failed = _failed_holds(view)
+        self._untouched = {t for t in steps.targets if not any(hold.overlaps([t]) for hold in failed)}
+        steps.enter("run", "starting the command")
+        self._has_started = True  # before the start, because a signal may interrupt it
+        if failure := host.start_command():
+            self._has_started = False
+            raise RolloutError(Result.COMMAND_FAILED, failure, NOT_RUN)
+        while (code := await host.wait_for_command(VIEW_INTERVAL)) is None:
+            await self._note_replacements()
+        steps.say(f"the command exited with {code}")
+        await self._wait_for_leftovers()
+        if code:
+            raise RolloutError(Result.COMMAND_FAILED, f"the command exited with {code}", code)
+
+    async def _wait_for_leftovers(self) -> None:
+        """Wait for the rest of the command's process group, unless a part of it is the new service."""
+        deadline, is_replaced = self._host.now() + LEFTOVER_TIME, await self._note_replacements()
+        untouched, self._untouched = self._untouched, set()  # in case this wait is interrupted
+        while self._host.has_leftover_processes() and not is_replaced:
+            if self._host.now() >= deadline:
+                self._steps.warn(f"processes of the command are still running after {LEFTOVER_TIME:g} s")
+                return
+            self._steps.say("waiting for the processes that it has left behind", "command")
+            await self._host.sleep(VIEW_INTERVAL)
+            is_replaced = await self._note_replacements()
+        self._untouched = untouched
+        await self._note_replacements()
+
+    async def _note_replacements(self) -> bool:
+        """Note which services have another listener than before the command. Return whether any has."""
+        with suppress(AgentLostError):  # the command may be restarting the agent
+            view = await self._steps.own.view(timeout=0.0)
+            replaced = {t for t, before in self._listeners.items() if self._listener(t, view) != before}
+            self._untouched -= replaced
+            return bool(replaced)
+        return False
+
+    def _listener(self, target: Target, view: ClusterView) -> object:
+        return {each: self._host.listener(each) for each in endpoints(view.me.tags, view.me.host, [target])}
+
+    async def _bring_back(self, hold: Hold) -> str:
+        """Put the services back into rotation, and return what is true then."""
+        steps, options = self._steps, self._steps.options
+        steps.enter("check", f"waiting for {hold.services}")
+        deadline = self._host.now() + options.up_timeout
+        self._untouched = set()
+        while unready := [target for target in steps.targets if target not in self._healthy]:
+            self._healthy.update(await steps.wait_for_ready(unready, deadline))
+        failed = _failed_holds(await steps.own.view())
+        checking = hold.in_phase(Phase.CHECKING)
+        await steps.own.publish(checking, replacing=failed, targets=steps.targets, installed=steps.targets)
+        held = await self._wait_for_nested_drains(hold, deadline)
+        notes = [f"{t.text} stays drained until '{each.end_command}'" for t, each in held.items()]
+        if targets := [target for target in steps.targets if target not in held]:
+            notes.insert(0, await self._confirm_use(hold, targets, deadline))
+        return "; ".join(notes)
+
+    async def _wait_for_nested_drains(self, hold: Hold, deadline: float) -> dict[Target, Hold]:
+        """Return the services that were drained before the deploy, once all later drains have ended.
+
+        If the command restarts a systemd unit that drains itself, the unit's undrain may still be running.
+        """
+        steps, grace_ends = self._steps, min(deadline, self._host.now() + UNDRAIN_TIME)
+        while True:
+            held = await steps.held_by_others(steps.targets)
+            awaited = (h for h in held.values() if h.since >= hold.since or self._host.now() < grace_ends)
+            if (nested := next(awaited, None)) is None:
+                return held
+            reason = f"{nested.services} is drained until '{nested.end_command}'"
+            if self._host.now() >= deadline and nested.since >= hold.since:
+                raise RolloutError(Result.UNCONFIRMED, reason)
+            steps.say(reason, "waiting")
+            await self._host.sleep(PROBE_INTERVAL)
+
+    async def _confirm_use(self, hold: Hold, targets: list[Target], deadline: float) -> str:
+        steps = self._steps
+        try:
+            poll = await steps.wait_until_used(targets, deadline)
+        except RolloutError as error:
+            if error.result is Result.UNHEALTHY:
+                self._healthy = await self._passing(targets)
+            raise
+        if steps.balancers.versions and poll.reports and not steps.confirmed_by:
+            raise RolloutError(Result.UNCONFIRMED, f"no load balancer uses it ({reasons(poll.reports)})")
+        current = [
+            r
+            for n, r in poll.having(Verdict.YES).items()
+            if steps.balancers.versions[n] >= HOLD_VERSION and steps.own.has_tag
+        ]
+        if not steps.options.check and not all(report.has_http_check for report in current):
+            steps.warn(
+                "only an open port was seen: give --check PATH, or add an HTTP health check to HAProxy"
+            )
+        if steps.options.soak:
+            try:
+                await steps.soak(targets)
+            except RolloutError:
+                self._healthy.clear()
+                raise
+        if withheld := poll.having(Verdict.WITHHELD):
+            return f"{_subject(hold, targets)} deployed, but not in rotation everywhere ({reasons(withheld)})"
+        where = f"at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "(not confirmed)"
+        return f"{_subject(hold, targets)} deployed and in rotation {where}"
+
+    async def _passing(self, targets: list[Target]) -> set[Target]:
+        """Return the `targets` that the load balancers use, when the health check of some target fails."""
+        passing = set()
+        for target in targets if len(targets) > 1 else ():
+            with suppress(RolloutError):
+                await self._steps.wait_until_used([target], self._host.now() + RECHECK_TIME / len(targets))
+                passing.add(target)
+        return passing
+
+    async def _drained_by_others(self) -> list[Target]:
+        drained: list[Target] = []
+        with suppress(AgentLostError, Interrupted):
+            drained += await self._steps.held_by_others(self._steps.targets)
+        return drained
+
+    async def _clean_up(self, error: RolloutError) -> list[Target]:
+        """End the hold, or leave it on the services that may be broken. Return the drained services."""
+        steps, hold = self._steps, self._steps.own.hold
+        broken = list(steps.targets) if self._has_started else []
+        with suppress(AgentLostError, Interrupted):  # the agent ends or fails an abandoned hold by itself
+            if hold is None:
+                return await self._drained_by_others()
+            failed = hold.failed(str(error)[:MAX_REASON])
+            if not self._has_started:
+                if error.result is Result.COMMAND_FAILED:
+                    await self._cancel_waiting_deploys(failed)
+                await steps.own.publish(None)
+                return await self._drained_by_others()
+            safe = await self._safe_targets(error)
+            if safe and error.result is not Result.UNCONFIRMED:
+                await self._cancel_waiting_deploys(failed)
+            earlier = [each for each in _failed_holds(await steps.own.view()) if each.id != hold.id]
+            changed = [target for target in steps.targets if target not in safe or target in self._healthy]
+            await steps.own.publish(
+                failed.without(safe), replacing=earlier, targets=steps.targets, installed=changed
+            )
+            held = await steps.held_by_others(safe)
+            broken = [target for target in steps.targets if target not in safe or target in held]
+        return broken
+
+    async def _safe_targets(self, error: RolloutError) -> list[Target]:
+        """Return the services that may be in rotation after `error`."""
+        if error.result is Result.INTERRUPTED:
+            self._healthy.clear()
+        untouched = [target for target in self._steps.targets if target in self._untouched]
+        problems = await self._steps.probe(untouched, deadline=0.0)
+        return [
+            t for t in self._steps.targets if t in self._healthy or (t in untouched and t not in problems)
+        ]
+
+    async def _cancel_waiting_deploys(self, failed: Hold) -> None:
+        """Show the failure on all services until the deploys that wait behind this deploy have seen it."""
+        steps, deadline = self._steps, self._host.now() + CANCEL_TIME
+        if _has_waiting_deploys(await steps.own.view(), failed):
+            await steps.own.publish(failed)
+            while self._host.now() < deadline and _has_waiting_deploys(await steps.own.view(), failed):
+                await self._host.sleep(VIEW_INTERVAL)
+
+    def _explain(self, error: RolloutError, drained: list[Target]) -> str:
+        """Return the last line of a deploy that has failed: why, and what is true now."""
+        if not self._has_started:
+            return f"{error}. Nothing was changed."
+        if not drained:
+            return f"{error}. The command has run, and nothing stays drained."
+        hold = self._steps.own.hold
+        if hold is not None and hold.keeps_serving:
+            state = "is drained except where it is a backend's only server"
+        else:
+            state = "stays drained"
+        command = hold.end_command if hold is not None and not hold.is_in_progress else "gossip undrain"
+        return f"{error}. Changed, and not known to be healthy: {labels(drained)} {state}. " + (
+            f"Deploy a working release, or run '{command}'."
+        )
+
+
+def _subject(hold: Hold, targets: Iterable[Target]) -> str:
+    """Return what a deploy installs, such as "shop" or "v42 of shop"."""
+    return f"{hold.release} of {labels(targets)}" if hold.release else labels(targets)
+
+
+def _failed_holds(view: ClusterView) -> list[Hold]:
+    return [hold for hold in holds_in(view.me.tags) if hold.phase is Phase.FAILED]
+
+
+def _has_waiting_deploys(view: ClusterView, failed: Hold) -> bool:
+    """Return whether another host may have a waiting deploy that `failed` cancels."""
+    services = {target.service for target in failed.targets}
+    has_role = any(target.is_role for target in failed.targets)
+    return any(
+        has_role or any(target.is_role or target.service in services for target in hold.targets)
+        for member in view.others
+        if member.status in PRESENT
+        for hold in holds_in(member.tags)
+        if hold.is_waiting and hold.release == failed.release
+    )

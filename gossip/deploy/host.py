@@ -1,0 +1,125 @@
+"""What a deploy needs from the host that it runs on.
+
+`gossip.deploy.deploy` and `gossip.deploy.manual` do no I/O: they await the methods of a `DeployHost`. The
+command line implements these methods with blocking calls, and the simulator with virtual time.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from gossip.drain.targets import Endpoint
+from gossip.errors import GossipError
+
+PRESENT = ("alive", "leaving")
+"""The statuses of a member that responds to queries."""
+
+
+class AgentLostError(GossipError):
+    """The host's agent does not respond, or rejects a request."""
+
+
+class Interrupted(BaseException):
+    """A signal asks the process to end.
+
+    Any method of a `DeployHost` may raise this, except `wait_for_command`.
+    """
+
+    def __init__(self, exit_code: int, reason: str = "interrupted") -> None:
+        super().__init__(reason)
+        self.exit_code = exit_code
+
+
+class MemberView(NamedTuple):
+    """A member, as the host's agent knows it."""
+
+    name: str
+    status: str
+    tags: Mapping[str, str]
+    host: str = ""
+
+
+class ClusterView(NamedTuple):
+    """The members that the host's agent knows."""
+
+    me: MemberView
+    others: Sequence[MemberView]
+    connection: int = 0  # changes whenever the connection to the agent was lost and is new
+
+
+class ProbeResult(NamedTuple):
+    """Whether a service is ready, as seen from its own host."""
+
+    problem: str = ""  # why it is not ready
+    warning: str = ""  # why its readiness is doubtful
+
+
+class DeployHost(Protocol):
+    """The agent, the clock, the services and the command of one deploy. Times are in seconds."""
+
+    def now(self) -> float:
+        """Return the monotonic time."""
+        ...
+
+    def wall_time(self) -> float:
+        """Return the time since 1970."""
+        ...
+
+    def random(self) -> float:
+        """Return a random number from 0 to 1."""
+        ...
+
+    def log(self, text: str) -> None:
+        """Show the operator one line."""
+        ...
+
+    async def sleep(self, seconds: float) -> None:
+        """Wait."""
+        ...
+
+    async def view(self) -> ClusterView:
+        """Return the members, after one attempt to reconnect if necessary. Raises `AgentLostError`."""
+        ...
+
+    async def recently_gone(self, seconds: float) -> Collection[str]:
+        """Return the members that left or failed in the last `seconds`, if the agent knows that."""
+        ...
+
+    async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
+        """Change the agent's tags in one step. If `wait`, return only once the change is gossiped.
+
+        Raises `AgentLostError`.
+        """
+        ...
+
+    async def query(
+        self, name: str, payload: bytes, members: Collection[str], seconds: float
+    ) -> Mapping[str, bytes]:
+        """Return the responses of `members` once all have responded, or after `seconds`.
+
+        Raises `AgentLostError`.
+        """
+        ...
+
+    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+        """Request the path or URL `check` from `endpoint` with `headers`. If `check` is "", only connect."""
+        ...
+
+    def listener(self, endpoint: Endpoint) -> object:
+        """Return a value that changes when another socket listens at `endpoint`. None if that is unknown."""
+        ...
+
+    def is_output_closed(self) -> bool:
+        """Return whether this process's output has lost its reader, as when an ssh connection has closed."""
+        ...
+
+    def start_command(self) -> str:
+        """Start the deploy's command. Return why that has failed, or ""."""
+        ...
+
+    async def wait_for_command(self, seconds: float) -> int | None:
+        """Return the command's exit code, or None if it is still running after `seconds`."""
+        ...
+
+    def has_leftover_processes(self) -> bool:
+        """Return whether the command has exited and left processes behind in its process group."""
+        ...

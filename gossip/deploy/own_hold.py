@@ -1,0 +1,155 @@
+"""Keeps the hold of one command in the tags of its agent, also when that agent restarts."""
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
+from gossip.deploy.outcome import Result, RolloutError
+from gossip.drain.holds import REASON, Hold, Phase, Target, holds_in, with_holds
+from gossip.drain.protocol import out_name
+from gossip.drain.releases import with_release
+from gossip.errors import LocalProtocolError
+from gossip.serf.tags import encode_tags
+
+RECONNECT_TIME = 30.0
+"""Seconds to wait for an agent that does not respond. A package upgrade restarts the agent."""
+RECONNECT_INTERVAL = 0.1
+LONGEST_CLAIM = 9999
+"""The highest claim number for which a hold reserves room."""
+
+
+class OwnHold:
+    """The hold of one command, and that command's view of the cluster.
+
+    Attributes:
+        hold: the hold as it was last published. None before the first time and after its end.
+        has_tag: False if the tags have no room for the hold. Only the services' tags are renamed then.
+    """
+
+    def __init__(self, host: DeployHost) -> None:
+        self.hold: Hold | None = None
+        self.has_tag = True
+        self._host = host
+        self._connection: int | None = None
+
+    async def view(self, timeout: float = RECONNECT_TIME) -> ClusterView:  # noqa: ASYNC109 - no event loop
+        """Return the members. If the agent has restarted, publish the hold again first.
+
+        Raises:
+            AgentLostError: the agent has not responded for `timeout` seconds.
+        """
+        deadline = self._host.now() + timeout
+        while True:
+            try:
+                view = await self._host.view()
+                if view.connection != self._connection and self.hold is not None:
+                    await self._change(view.me.tags, self._tags_with(view.me.tags, self.hold, ()))
+                    view = (await self._host.view())._replace(connection=view.connection)
+            except AgentLostError:
+                if self._host.now() >= deadline:
+                    raise
+                await self._host.sleep(RECONNECT_INTERVAL)
+            else:
+                self._connection = view.connection
+                return view
+
+    def require_hold(self, view: ClusterView) -> None:
+        """Raise `RolloutError` if an operator has removed the hold with ``gossip undrain --force``."""
+        if self.hold is not None and self.has_tag and self.hold.tag not in view.me.tags:
+            raise RolloutError(Result.CANCELLED, "cancelled by an operator with 'gossip undrain'")
+
+    async def advance(self, hold: Hold) -> None:
+        """Publish a phase before the command. Unlike `publish`, this never restores a hold that was ended."""
+        self.require_hold(await self.view())
+        if hold != self.hold:
+            await self.publish(hold)
+
+    async def publish(
+        self,
+        hold: Hold | None,
+        *,
+        replacing: Iterable[Hold] = (),
+        targets: Iterable[Target] = (),
+        installed: Iterable[Target] = (),
+    ) -> None:
+        """Replace the hold with `hold`, in one step with the other changes.
+
+        Args:
+            hold: the new hold, or None to end it.
+            replacing: other holds, from which `targets` are removed.
+            targets: see `replacing`.
+            installed: the services that now run the release of this command's hold.
+
+        Raises:
+            AgentLostError: the agent does not accept the change for `RECONNECT_TIME`.
+        """
+        released, changed = tuple(targets), tuple(installed)
+        narrowed = [(each, each.without(released)) for each in replacing]
+        deadline = self._host.now() + RECONNECT_TIME
+        while True:
+            tags = (await self.view()).me.tags
+            wanted = self._tags_with(tags, hold, narrowed)
+            for failed in (each for each, _ in narrowed if each.phase is Phase.FAILED):
+                wanted = with_release(wanted, filter(failed.includes, released), failed.release)
+            if self.hold is not None:
+                wanted = with_release(wanted, changed, self.hold.release)
+            for tag in (target.tag for target in released if not target.endpoint):
+                if out_name(tag) in wanted:  # an earlier version may have drained it, without a hold
+                    wanted.setdefault(tag, wanted.pop(out_name(tag)))
+            # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
+            self.hold = self.hold or hold
+            try:
+                await self._change(tags, with_holds(wanted, holds_in(wanted)) if self.has_tag else wanted)
+            except AgentLostError:
+                if self._host.now() >= deadline:
+                    raise
+                await self._host.sleep(RECONNECT_INTERVAL)
+            else:
+                self.hold = hold
+                return
+
+    def _tags_with(
+        self, tags: Mapping[str, str], hold: Hold | None, narrowed: Iterable[tuple[Hold, Hold | None]]
+    ) -> dict[str, str]:
+        holds: dict[str, Hold | None] = {each.id: each for each in holds_in(tags)}
+        holds |= {before.id: after for before, after in narrowed if before.id in holds}
+        if self.hold is not None:
+            holds.pop(self.hold.id, None)
+            tags = {self.hold.tag: self.hold.value, **tags}  # so that its services get their names back
+        wanted = with_holds(tags, [each for each in (*holds.values(), hold) if each is not None])
+        if hold is not None and not self.has_tag:
+            del wanted[hold.tag]
+        return wanted
+
+    async def _change(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> None:
+        if not _fits(wanted):
+            wanted = _without_reasons(wanted)
+        changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
+        deleted = [tag for tag in tags if tag not in wanted]
+        if changed or deleted:
+            # Load balancers get every change directly. Other hosts need only failures in time: a rollback
+            # that starts before its host knows of the failure would be cancelled by that failure.
+            has_failure = any(hold.phase is Phase.FAILED for hold in holds_in(changed))
+            await self._host.change_tags(changed, deleted, wait=has_failure)
+
+
+def has_room(tags: Mapping[str, str], hold: Hold) -> bool:
+    """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
+    longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
+    needed = _without_reasons(with_holds(tags, [*holds_in(tags), longest]))
+    return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
+
+
+def _without_reasons(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return `tags` without the reasons of failed deploys, which give way to anything else."""
+    reasons = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(REASON)}
+    return {tag: value for tag, value in tags.items() if tag not in reasons}
+
+
+def _fits(tags: Mapping[str, str]) -> bool:
+    try:
+        encode_tags(tags)
+    except LocalProtocolError:
+        return False
+    return True

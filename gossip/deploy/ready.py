@@ -1,0 +1,169 @@
+"""``gossip ready``: finds out whether every load balancer has this member's servers in rotation.
+
+The command uses the check and the soak of a deploy. It publishes no hold, and changes nothing. Unlike a
+deploy, it never succeeds without a confirmation: a member that knows no load balancer is not ready.
+
+A container's health check keeps the `Confirmation` of its first success. Later checks only probe the
+services, so that an outage of the load balancers or the agent never makes an orchestrator kill applications.
+"""
+
+from contextlib import suppress
+
+from msgspec import Struct
+
+from gossip.deploy.balancers import IDLE_INTERVAL, known_balancers
+from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
+from gossip.deploy.outcome import Options, Result, RolloutError
+from gossip.deploy.own_hold import OwnHold
+from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
+from gossip.drain.health_query import HEALTH, Severity, decode_health
+from gossip.drain.hold_query import Verdict
+from gossip.drain.holds import labels
+from gossip.drain.protocol import version_of
+from gossip.drain.targets import all_targets, endpoints
+from gossip.errors import ConfigError
+
+CONFIRM_TIME = 5.0
+"""Seconds that the load balancers get even if the command does not wait. They run a new health check."""
+HEALTH_TIMEOUT = 1.0
+"""Seconds that a load balancer gets to report the health of its own backends."""
+
+
+class Confirmation(Struct, frozen=True):
+    """A successful check, with all that is needed to probe the same services without the agent."""
+
+    message: str
+    host: str = ""  # the address that the agent advertised
+    probes: tuple[tuple[str, int, dict[str, str]], ...] = ()  # host, port and the headers of the health check
+
+
+async def ready(host: DeployHost, options: Options) -> Confirmation:
+    """Wait for up to `options.up_timeout` until the services are in rotation, and then soak them.
+
+    Raises:
+        RolloutError: the member is not ready.
+        AgentLostError: the agent does not respond.
+    """
+    deadline = host.now() + options.up_timeout
+    view = await _wait_for_cluster(host, options, deadline)
+    if _is_only_balancer(view, options):
+        await _wait_for_backends(host, view.me.name)
+        return Confirmation(f"load balancer {view.me.name} has joined the cluster")
+    steps = await Steps.begin(host, options)
+    steps.enter("check")
+    await _wait_for_services(steps, deadline)
+    await _wait_for_rotation(steps, max(deadline, host.now() + CONFIRM_TIME))
+    if options.soak:
+        await steps.soak(steps.targets)
+    me = (await steps.own.view()).me
+    probes = tuple(
+        (*endpoint, steps.check_headers.get(target, {}))
+        for target in steps.targets
+        for endpoint in endpoints(me.tags, me.host, [target])
+    )
+    message = f"{labels(steps.targets)} in rotation at {', '.join(steps.confirmed_by)}"
+    return Confirmation(message, me.host, probes)
+
+
+async def still_ready(host: DeployHost, options: Options, earlier: Confirmation) -> str:
+    """Probe the services of an `earlier` success, and return what is true. No load balancer is involved.
+
+    Raises:
+        RolloutError: a service does not accept connections, or fails one of `options.check`.
+    """
+    problem = await _probe_again(host, options, earlier, earlier.host)
+    if problem:
+        # The container may have been moved to another network. Only now is the agent needed, which may hang.
+        with suppress(AgentLostError):
+            own_address = (await host.view()).me.host
+            if own_address != earlier.host:
+                problem = await _probe_again(host, options, earlier, own_address)
+    if problem:
+        raise RolloutError(Result.UNHEALTHY, problem)
+    return f"the local check passes (at the first success: {earlier.message})"
+
+
+async def _probe_again(host: DeployHost, options: Options, earlier: Confirmation, own_address: str) -> str:
+    """Return why a service of the member at `own_address` fails its local check, or ""."""
+    for address, port, headers in earlier.probes:
+        endpoint = (own_address if address == earlier.host else address, port)
+        for check in options.check or ("",):
+            result = await host.probe(endpoint, check, headers)
+            if result.problem:
+                return result.problem
+    return ""
+
+
+def _is_only_balancer(view: ClusterView, options: Options) -> bool:
+    """Return whether the member is a load balancer without servers of its own."""
+    is_balancer = version_of(view.me.tags) is not None
+    return is_balancer and not options.services and not all_targets(view.me.tags, options.role_tag)
+
+
+def _cluster_problem(view: ClusterView, options: Options) -> str | None:
+    """Return why the member is not part of a site yet, or None if it is."""
+    if known_balancers(view) and not _is_only_balancer(view, options):
+        return None
+    if not any(member.status == "alive" for member in view.others):
+        return "this agent has not joined any other member: check its seeds and its key"
+    if not known_balancers(view):
+        return "the cluster has no gossip-lb load balancer: see 'gossip members'"
+    return None
+
+
+async def _wait_for_cluster(host: DeployHost, options: Options, deadline: float) -> ClusterView:
+    """Wait until the agent runs and has joined. In a new container, the application starts first."""
+    own = OwnHold(host)
+    while True:
+        view = await own.view(deadline - host.now())
+        problem = _cluster_problem(view, options)
+        if problem is None:
+            return view
+        if host.now() >= deadline:
+            raise RolloutError(Result.UNCONFIRMED, problem)
+        await host.sleep(PROBE_INTERVAL)
+
+
+async def _wait_for_backends(host: DeployHost, name: str) -> None:
+    """Give the load balancer `name` some time to put the servers that it has learned of into rotation.
+
+    It is ready afterwards in any case, because a new site may not have a healthy server yet.
+    """
+    deadline = host.now() + CONFIRM_TIME
+    while host.now() < deadline:
+        responses = await host.query(HEALTH, b"", [name], HEALTH_TIMEOUT)
+        lines = decode_health(responses.get(name, b""))
+        if lines and lines[0].severity in (Severity.OK, Severity.WARNING):
+            return
+        await host.sleep(IDLE_INTERVAL)
+
+
+async def _wait_for_services(steps: Steps, deadline: float) -> None:
+    """Wait until the agent advertises the services, and they pass the local check."""
+    while not steps.targets:
+        try:
+            await steps.choose()
+        except ConfigError as error:  # the agent advertises a labelled container only once it is healthy
+            steps.targets = ()
+            if steps.host.now() >= deadline:
+                raise RolloutError(Result.UNHEALTHY, str(error).partition(". ")[0]) from None
+            await steps.host.sleep(PROBE_INTERVAL)
+    await steps.learn_check_headers()
+    unready = list(steps.targets)
+    while unready:
+        passed = await steps.wait_for_ready(unready, deadline)
+        unready = [target for target in unready if target not in passed]
+
+
+async def _wait_for_rotation(steps: Steps, deadline: float) -> None:
+    """Wait until at least one load balancer has the servers, and all that have them send them requests."""
+    while True:
+        poll = await steps.poll_use(steps.targets, deadline)
+        unused = poll.pending | poll.having(Verdict.WITHHELD)
+        if not unused and poll.having(Verdict.YES):
+            steps.require_balancers(poll, Result.UNCONFIRMED)
+            return
+        if steps.host.now() >= deadline:
+            why = reasons(unused or poll.reports) or "no load balancer responds"
+            raise RolloutError(Result.UNCONFIRMED, f"{labels(steps.targets)} not in rotation ({why})")
+        await steps.host.sleep(IDLE_INTERVAL)

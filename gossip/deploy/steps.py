@@ -1,0 +1,407 @@
+"""The steps that ``gossip deploy``, ``drain``, ``undrain`` and ``ready`` share."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
+from gossip.deploy.host import ClusterView, DeployHost
+from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
+from gossip.deploy.own_hold import OwnHold, has_room
+from gossip.deploy.soak import MAX_EXTENSION, Soak
+from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
+from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
+from gossip.drain.protocol import HOLD_VERSION, RELEASE_VERSION, SCRIPT_TIME, USE_VERSION
+from gossip.drain.targets import choose_targets, endpoints, no_such_service
+from gossip.errors import ConfigError
+
+YIELD_AFTER = 3.0
+"""Seconds for which a host may block others while its own server cannot be spared."""
+MIN_YIELD, MAX_YIELD = 1.0, 5.0
+"""The range of the random time for which a host lets other hosts go first."""
+JOIN_TIME = 5.0
+PROBE_INTERVAL = 0.2
+SOAK_INTERVAL = 0.5
+NOT_ADVERTISED = "the agent does not advertise this service"
+_DEFAULT_REASONS = {
+    Verdict.PENDING: "not done yet",
+    Verdict.NOT_MINE: "has no such server",
+    Verdict.NEEDED: "no other server of the backend is healthy",
+}
+
+
+class Steps:
+    """The state of one command, and the steps that it is made of.
+
+    A step raises `RolloutError` if the command cannot go on. Create an instance with `begin`.
+    """
+
+    def __init__(self, host: DeployHost, options: Options, own: OwnHold, balancers: Balancers) -> None:
+        self.host = host
+        self.options = options
+        self.own = own
+        self.balancers = balancers
+        self.targets: tuple[Target, ...] = ()
+        self.confirmed_by: tuple[str, ...] = ()
+        # Raises `RolloutError` if the command is no longer wanted. It is called until the drain is confirmed.
+        self.require_wanted: Callable[[ClusterView], None] = own.require_hold
+        self.check_headers: dict[Target, dict[str, str]] = {}
+        self._warnings: list[str] = []
+        self._phase, self._phase_began = "", host.now()
+        self._durations: dict[str, float] = {}
+        self._latest: dict[str, str] = {}  # the last line about each subject, in this phase
+
+    @classmethod
+    async def begin(cls, host: DeployHost, options: Options) -> "Steps":
+        """Find the load balancers. Raises `AgentLostError` at once if the agent does not respond."""
+        own = OwnHold(host)
+        view = await own.view(timeout=0.0)
+        return cls(host, options, own, Balancers(host, view, await host.recently_gone(ABSENT_AFTER)))
+
+    # --- output
+
+    def enter(self, phase: str, text: str = "") -> None:
+        """Start the clock of `phase`, and log `text` if the phase is new."""
+        now = self.host.now()
+        if self._phase:
+            self._durations[self._phase] = self._durations.get(self._phase, 0.0) + now - self._phase_began
+        is_new, self._phase, self._phase_began = phase != self._phase, phase, now
+        if is_new:
+            self._latest.clear()
+            if text:
+                self.say(text)
+
+    def say(self, text: str, subject: str = "") -> None:
+        """Log `text`, unless it repeats the previous line about `subject`."""
+        if not subject or self._latest.get(subject) != text:
+            self._latest[subject] = text
+            self.host.log(f"{self._phase}: {subject}: {text}" if subject else f"{self._phase}: {text}")
+
+    def warn(self, text: str) -> None:
+        """Log a warning once, and add it to the outcome."""
+        if text not in self._warnings:
+            self._warnings.append(text)
+            self.host.log(f"warning: {text}")
+
+    def outcome(
+        self, error: RolloutError | None, message: str, *, changed: bool, drained: Iterable[Target]
+    ) -> DeployOutcome:
+        """Return the outcome of the command, and log `message` as its last line."""
+        self.enter("")
+        self.host.log(f"{'failed' if error else 'done'}: {message}")
+        return DeployOutcome(
+            id=self.options.id,
+            result=error.result if error else Result.OK,
+            exit_code=error.exit_code if error else 0,
+            message=message,
+            changed=changed,
+            services=tuple(target.label for target in self.targets),
+            drained=tuple(target.label for target in drained),
+            balancers=self.confirmed_by,
+            absent_balancers=tuple(sorted(self.balancers.absent)),
+            warnings=tuple(self._warnings),
+            phases={phase: round(seconds, 2) for phase, seconds in self._durations.items()},
+        )
+
+    # --- steps
+
+    async def choose(self) -> None:
+        """Set `targets`.
+
+        Raises:
+            ConfigError: the host has no such service.
+        """
+        me = (await self.own.view()).me
+        chosen = choose_targets(me.tags, me.host, self.options.services, self.options.role_tag)
+        self.targets = tuple(dict.fromkeys(chosen.values()))
+        if aliases := [named for named, target in chosen.items() if named != target]:
+            poll = await self._ask_about([target for target in self.targets if target.is_role])
+            backends = {backend for report in poll.reports.values() for backend in report.backends}
+            if unknown := [named for named in aliases if named.service not in backends]:
+                raise no_such_service(unknown[0], sorted(backends))
+
+    async def _ask_about(self, targets: Iterable[Target]) -> Poll:
+        """Return what the load balancers know about the servers of `targets`, after a limited wait."""
+        poll, deadline = self.poll(Question.SERVERS, targets), self.host.now() + ABSENT_AFTER
+        while poll.pending and self.host.now() < deadline:
+            await poll.ask(await self.own.view())
+        return poll
+
+    async def new_hold(self, kind: Kind, phase: Phase) -> Hold:
+        """Return a hold for `targets`. Widen them to whole services if instances cannot be drained.
+
+        Raises:
+            ConfigError: the agent's tags have no room for the name of the release.
+        """
+        tags = (await self.own.view()).me.tags
+        # The deploys of one host keep their order even if its clock is set back.
+        earlier = [each.since + 1 for each in holds_in(tags) if each.is_in_progress]
+        hold = Hold(
+            self.options.id, kind, phase, max([int(self.host.wall_time() * 1000), *earlier]), self.targets
+        )
+        self.own.has_tag = has_room(tags, hold)
+        if hold.release and not self.own.has_tag:
+            raise ConfigError(
+                f"this agent's tags have no room for the release {hold.release}: "
+                "use a shorter name, name fewer services with --service, or remove some tags"
+            )
+        if not self.own.has_tag:
+            self.warn(f"this agent's tags have no room for the {kind}: it waits for no other deploy")
+        if hold.release and (names := self.balancers.older_than(RELEASE_VERSION)):
+            self.warn(f"{', '.join(names)}: an earlier version, which does not stop a bad release")
+        outdated = self.balancers.older_than(HOLD_VERSION)
+        if outdated and kind is Kind.DEPLOY:
+            self.warn(f"{', '.join(outdated)}: an earlier version, which confirms no order and no new check")
+        if (outdated or not self.own.has_tag) and any(target.endpoint for target in self.targets):
+            self.warn("single instances cannot be drained in this cluster: draining all instances")
+            self.targets = tuple(dict.fromkeys(Target(target.service) for target in self.targets))
+        return replace(hold, targets=self.targets)
+
+    def poll(
+        self, question: Question, targets: Iterable[Target], known_failures: tuple[str, ...] | None = ()
+    ) -> Poll:
+        """Return a poll of all load balancers about `targets`."""
+        request = HoldRequest(question, self.options.id, tuple(targets), known_failures=known_failures)
+        request = replace(request, is_cancellable=True, force=self.options.force)
+        return Poll(self.host, self.balancers, request, has_tag=self.own.has_tag)
+
+    async def held_view(self) -> ClusterView:
+        """Return the members, unless the command is no longer wanted."""
+        view = await self.own.view()
+        self.require_wanted(view)
+        return view
+
+    async def ask_to_start(self, poll: Poll) -> ClusterView:
+        """Send one round of `poll`, and return the members. Raise `RolloutError` on a cancellation."""
+        await poll.ask(view := await self.held_view())
+        for report in poll.having(Verdict.CANCELLED).values():
+            raise RolloutError(Result.CANCELLED, f"cancelled, because {report.reason}")
+        return view
+
+    async def drain(self, hold: Hold, timeout: float) -> Hold | None:  # noqa: ASYNC109 - no event loop
+        """Publish `hold` as draining, and wait until the targets have no requests.
+
+        `timeout` limits the wait for a server that cannot be spared. Requests get the whole drain timeout.
+
+        Returns:
+            The hold for the next phase, or None if the host should let other hosts go first.
+        """
+        self.enter("drain", f"taking {hold.services} out of rotation")
+        began, needed_since = self.host.now(), None
+        await self.own.advance(hold.in_phase(Phase.DRAINING))
+        poll = self.poll(Question.DRAIN, hold.targets)
+        while True:
+            view = await self.ask_to_start(poll)
+            self.log_reports(poll, "drained")
+            needed = poll.having(Verdict.NEEDED)
+            limit = timeout if needed else self.options.drain_timeout
+            if not poll.pending or self.host.now() >= began + limit:
+                break
+            needed_since = (needed_since or self.host.now()) if needed else None
+            is_overdue = needed_since is not None and needed_since + YIELD_AFTER <= self.host.now()
+            if is_overdue and self._blocks_others(hold, poll):
+                return None
+        timeout = self.options.drain_timeout
+        self._require_drained(poll, timeout)
+        for name, report in poll.having(Verdict.BUSY).items():
+            self.warn(f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer")
+        await self._wait_for_scripts(script_balancers(view))
+        return replace(hold.in_phase(Phase.RUNNING), keeps_serving=bool(poll.having(Verdict.ONLY)))
+
+    def _blocks_others(self, hold: Hold, poll: Poll) -> bool:
+        """Return whether other hosts wait for this host, whose server cannot be spared."""
+        # Load balancers of version 2 can each have released a different host.
+        if poll.having(Verdict.YES) and self.balancers.older_than(HOLD_VERSION):
+            return True
+        return hold.kind is Kind.DEPLOY and any(each.waiting for each in poll.having(Verdict.NEEDED).values())
+
+    async def let_others_go_first(self, hold: Hold | None) -> None:
+        """Put the targets back into rotation for a random time, by publishing `hold`."""
+        self.say("this host cannot be spared now: letting other hosts go first")
+        await (self.own.publish(None) if hold is None else self.own.advance(hold))
+        await self.host.sleep(MIN_YIELD + (MAX_YIELD - MIN_YIELD) * self.host.random())
+
+    async def confirm_running(self, hold: Hold) -> None:
+        """Wait until the load balancers know that the targets may not even serve as last servers."""
+        poll = self.poll(Question.DRAIN, hold.targets)
+        poll.reports = {
+            name: Report(Verdict.NOT_MINE)
+            for name, version in self.balancers.versions.items()
+            if version < HOLD_VERSION or not self.own.has_tag
+        }
+        tolerated = (Verdict.BUSY, Verdict.NEEDED) if hold.keeps_serving else (Verdict.BUSY,)
+        deadline = self.host.now() + max(self.options.drain_timeout, ABSENT_AFTER)
+        while poll.pending.keys() - poll.having(*tolerated).keys():
+            if self.host.now() >= deadline:
+                raise RolloutError(
+                    Result.NOT_STARTED, f"the drain was not confirmed ({reasons(poll.pending)})"
+                )
+            await self.ask_to_start(poll)
+        self._require_present(poll, Result.NOT_STARTED)
+
+    def _require_drained(self, poll: Poll, timeout: float) -> None:
+        busy = poll.having(Verdict.BUSY)
+        if serving := {name: report for name, report in poll.pending.items() if name not in busy}:
+            raise RolloutError(Result.NOT_STARTED, f"still in use after {timeout:.0f} s ({reasons(serving)})")
+        self.require_balancers(poll, Result.NOT_STARTED)
+
+    def require_balancers(self, poll: Poll, result: Result) -> None:
+        """Check that the load balancers that took part in `poll` are enough to go on."""
+        self.confirmed_by = tuple(sorted(poll.reports.keys() - poll.having(Verdict.NOT_MINE).keys()))
+        self._require_present(poll, result)
+
+    def _require_present(self, poll: Poll, result: Result) -> None:
+        """Warn about the load balancers that `poll` has given up on, or fail if the command needs them."""
+        absent = {name: status for name, status in self.balancers.absent.items() if name not in poll.reports}
+        names = ", ".join(f"{name} ({status})" for name, status in sorted(absent.items()))
+        if absent and (self.options.require_all_balancers or absent.keys() == self.balancers.versions.keys()):
+            advice = f"start it, or remove it with 'gossip force-leave --prune {min(absent)}'"
+            raise RolloutError(result, f"load balancer {names} cannot be asked: {advice}")
+        if absent:
+            self.warn(f"going on without load balancer {names}: its HAProxy may still send requests here")
+
+    async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, str]:
+        """Wait until at least one of `targets` is ready, and return why each of the others is not."""
+        while True:
+            me = (await self.own.view(max(ABSENT_AFTER, deadline - self.host.now()))).me
+            problems = {t: why for t in targets if (why := await self._problem(t, me.tags, me.host))}
+            if len(problems) < len(targets) or not targets or self.host.now() >= deadline:
+                return problems
+            for target, why in problems.items():
+                self.say(f"waiting: {why}", target.text)
+            await self.host.sleep(PROBE_INTERVAL)
+
+    async def wait_for_ready(self, targets: Sequence[Target], deadline: float) -> list[Target]:
+        """Return the ready `targets` as soon as there are any. Raise `RolloutError` at `deadline`."""
+        problems = await self.probe(targets, deadline)
+        if ready := [target for target in targets if target not in problems]:
+            return ready
+        target, why = next(iter(problems.items()))
+        waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
+        raise RolloutError(Result.UNHEALTHY, f"{target.text}: {why}{waited}")
+
+    async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
+        found = endpoints(tags, host, [target])
+        if not found and not (target.is_role and target.tag in advertised(tags)):
+            return NOT_ADVERTISED
+        for endpoint in found:
+            for check in self.options.check or ("",):
+                result = await self.host.probe(endpoint, check, self.check_headers.get(target, {}))
+                if result.problem:
+                    return result.problem
+                if result.warning:
+                    self.warn(result.warning)
+        return ""
+
+    async def learn_check_headers(self) -> None:
+        """Ask for the headers of each target's health check, so that ``--check`` sends the same request."""
+        for target in self.targets if self.options.check else ():
+            reports = (await self._ask_about([target])).having(Verdict.YES).values()
+            self.check_headers[target] = dict(next((r.check_headers for r in reports if r.check_headers), ()))
+
+    async def poll_use(self, targets: Sequence[Target], deadline: float) -> Poll:
+        """Return the reports on whether `targets` are in rotation, once all are final or at `deadline`."""
+        poll = self.poll(Question.USE, targets)
+        while True:
+            await poll.ask(await self.own.view(max(ABSENT_AFTER, deadline - self.host.now())))
+            self.log_reports(poll, "in rotation")
+            if not poll.pending or self.host.now() >= deadline:
+                return poll
+
+    async def wait_until_used(self, targets: Sequence[Target], deadline: float) -> Poll:
+        """Wait until every load balancer sends requests to `targets`, after a fresh health check."""
+        poll = await self.poll_use(targets, deadline)
+        if poll.pending:
+            result = Result.UNHEALTHY if poll.having(Verdict.UNHEALTHY) else Result.UNCONFIRMED
+            waited = f"{self.options.up_timeout:g} s (--up-timeout)"
+            raise RolloutError(result, f"not in full use after {waited} ({reasons(poll.pending)})")
+        self.require_balancers(poll, Result.UNCONFIRMED)
+        oldest = self.balancers.older_than(USE_VERSION)
+        await self._wait_for_scripts([*script_balancers(await self.own.view()), *oldest])
+        return poll
+
+    async def soak(self, targets: Sequence[Target]) -> None:
+        """Compare the 5xx rate of `targets` with that of their peers. Raise `RolloutError` if it is worse."""
+        soak = Soak()
+        self.enter("soak", f"comparing the 5xx rate with the other servers' for {self.options.soak:g} s")
+        ends = self.host.now() + self.options.soak
+        while True:
+            poll = self.poll(Question.USE, targets)
+            await poll.ask(await self.own.view())
+            soak.add(poll.reports)
+            unhealthy, now = poll.having(Verdict.UNHEALTHY), self.host.now()
+            why = reasons(unhealthy) or soak.rejection(is_over=now >= ends)
+            if not why and now >= ends + MAX_EXTENSION:
+                why = soak.final_rejection()
+            if why:
+                raise RolloutError(Result.UNHEALTHY, f"the soak failed: {why}")
+            if now >= ends:
+                if now >= ends + MAX_EXTENSION or not soak.needs_more() or not poll.having(Verdict.YES):
+                    break
+                self.say(f"too few responses so far: going on for up to {MAX_EXTENSION:g} s", "waiting")
+            await self.host.sleep(SOAK_INTERVAL)
+        for backend in soak.totals:
+            self.say(soak.describe(backend))
+        for warning in soak.warnings():
+            self.warn(warning)
+
+    async def warn_without_balancers(self) -> None:
+        """Warn if the agent knows no load balancer of any kind."""
+        if not self.balancers.versions and not script_balancers(await self.own.view()):
+            self.warn("this agent knows no load balancer, so none can confirm anything: see 'gossip members'")
+
+    async def wait_for_join(self) -> None:
+        """Wait a little if the agent knows no other member. It may have just started."""
+        deadline = self.host.now() + JOIN_TIME
+        while not (view := await self.own.view()).others and self.host.now() < deadline:
+            await self.host.sleep(PROBE_INTERVAL)
+        self.balancers.update(view)
+
+    async def held_by_others(self, targets: Iterable[Target]) -> dict[Target, Hold]:
+        """Return those `targets` that another command's hold keeps out of rotation, each with that hold."""
+        holds = holds_in((await self.own.view()).me.tags)
+        others = [hold for hold in holds if hold.is_out and hold.id != self.options.id]
+        return {target: hold for target in targets for hold in others if hold.includes(target)}
+
+    def log_reports(self, poll: Poll, success: str) -> None:
+        """Log what each load balancer has reported, or that it has not."""
+        self.log_warnings(poll)
+        for name, report in sorted({**poll.reports, **poll.pending}.items()):
+            if report is not None and report.verdict is Verdict.ONLY:
+                self.warn(
+                    f"{name}: a backend has no other server, so requests may fail while this host works"
+                )
+            elif report is not None and report.verdict is Verdict.YES:
+                self.say(f"{success} ({report.reason})" if report.reason else success, name)
+            else:
+                self.say(("waiting: " if name in poll.pending else "") + _describe(report), name)
+
+    def log_warnings(self, poll: Poll) -> None:
+        """Log the warnings of the load balancers that have agreed."""
+        for name, report in poll.having(Verdict.YES).items():
+            if report.warning:
+                self.warn(f"{name}: {report.warning}")
+
+    async def _wait_for_scripts(self, names: Sequence[str]) -> None:
+        if names:
+            self.say(f"cannot confirm (scripts, or an earlier version): waiting {SCRIPT_TIME:g} s", names[0])
+            await self.host.sleep(SCRIPT_TIME)
+
+
+def reasons(reports: Mapping[str, Report | None]) -> str:
+    """Return what each load balancer has reported, in one line."""
+    return "; ".join(f"{name}: {_describe(reports[name])}" for name in sorted(reports))
+
+
+def _describe(report: Report | None) -> str:
+    if report is None:
+        return "no response"
+    if report.verdict is Verdict.BUSY:
+        return f"{_requests(report)} in flight"
+    return report.reason or _DEFAULT_REASONS.get(report.verdict, report.verdict.value)
+
+
+def _requests(report: Report) -> str:
+    if report.requests == 1:
+        return f"1 {report.noun}"
+    return f"{report.requests or 'some'} {report.noun.replace(' or ', 's or ')}s"

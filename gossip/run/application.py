@@ -1,0 +1,106 @@
+"""One run of the application: sends signals to its processes, and finds out when it has exited."""
+
+import os
+import time
+
+from gossip.run.process_table import is_running, read_processes
+from gossip.run.recipients import Recipients
+from gossip.run.signals import exit_code_of, signal
+
+SHELL_EXIT_TIMEOUT = 1.0
+"""Seconds to wait for a shell to die of SIGTERM. An interactive shell ignores that signal."""
+SHELL_POLL_INTERVAL = 0.002
+
+
+class Application:
+    """The process `pid`, and after `stop` also the commands that ran under it if it was a shell.
+
+    The parent adopts those commands when the shell exits, and then waits for them.
+    """
+
+    def __init__(self, pid: int) -> None:
+        self._pid = pid
+        self._watched = [pid]
+        self._programs = [pid]
+        self._stop_signal = 0
+        self._children_at_stop: list[int] = []
+        self._returncode = 0
+
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code as a shell would report it, or None while the application runs."""
+        if any(map(_is_child, self._watched)):
+            return None
+        return exit_code_of(self._returncode)
+
+    def send(self, number: int) -> None:
+        """Pass a signal on. A shell without a trap for it does not get it, because the shell would die."""
+        if _is_child(self._pid):
+            programs = Recipients(read_processes(self._pid), self._pid, number).programs
+        else:
+            programs = list(filter(_is_child, self._programs))
+        for pid in programs:
+            send_signal(pid, number)
+
+    def stop(self, number: int) -> None:
+        """Send the stop signal."""
+        self._stop_signal = number
+        processes = read_processes(self._pid)
+        self._children_at_stop = [process.pid for process in processes if process.parent == self._pid]
+        self._stop(Recipients(processes, self._pid, number))
+
+    def kill(self) -> None:
+        """Send SIGKILL to the processes that the stop waits for."""
+        for pid in filter(_is_child, self._watched):
+            for process in read_processes(pid):
+                send_signal(process.pid, signal.SIGKILL)
+            send_signal(pid, signal.SIGKILL)
+
+    def handle_exit(self, pid: int, returncode: int) -> None:
+        """Note that the parent has reaped `pid`. A negative `returncode` is the signal that ended it."""
+        if pid == self._pid or pid in self._programs:
+            self._returncode = returncode
+        if pid in self._watched:
+            self._watched.remove(pid)
+        if pid == self._pid and returncode == -self._stop_signal:
+            # The signal killed a wrapper, such as bash with a trap on EXIT, so it was not passed on.
+            for child in filter(_is_child, self._children_at_stop):
+                if child not in self._watched:
+                    self._stop(Recipients(read_processes(child), child, self._stop_signal))
+
+    def _stop(self, recipients: Recipients) -> None:
+        for pid, ending in recipients.shells:
+            send_signal(pid, ending)
+            if ending == signal.SIGTERM:
+                _wait_for_exit(pid)  # or the dying shell could still collect the server's exit code
+        for pid in recipients.background:
+            send_signal(pid, signal.SIGTERM)
+        for pid in recipients.programs:
+            send_signal(pid, self._stop_signal)
+        self._programs += [pid for pid in recipients.programs if pid not in self._programs]
+        shells = [pid for pid, _ in recipients.shells]
+        found = [*shells, *recipients.programs, *recipients.background, *recipients.filters]
+        self._watched += [pid for pid in found if pid not in self._watched]
+
+
+def send_signal(pid: int, number: int) -> None:
+    """Send a signal, unless the process has exited or now belongs to another user."""
+    try:
+        os.kill(pid, number)
+    except OSError:
+        return
+
+
+def _wait_for_exit(pid: int) -> None:
+    deadline = time.monotonic() + SHELL_EXIT_TIMEOUT
+    while is_running(pid) and time.monotonic() < deadline:
+        time.sleep(SHELL_POLL_INTERVAL)
+
+
+def _is_child(pid: int) -> bool:
+    """Return whether `pid` is a child of this process that has not been reaped."""
+    try:
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True

@@ -1,0 +1,10 @@
+"""The lines that the agent writes to the parent's pipe, in the order in which they normally arrive."""
+
+SETTINGS = "settings"
+"""The settings are valid. The leave timeout in seconds and the log format follow, separated by spaces."""
+SERVING = "serving"
+"""A port of the application accepts connections."""
+JOINING = "joining"
+"""The agent is about to open its sockets and join the cluster."""
+READY = ""
+"""The agent has tried to join, and handles signals. This is the newline of ``--ready-fd``."""

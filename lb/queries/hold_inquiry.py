@@ -1,0 +1,295 @@
+"""Decides the reports for `gossip.drain.hold_query`. This module does no I/O.
+
+A `HoldInquiry` lasts over all the queries that ask one question for one hold, because some facts take time to
+establish: that no request is left, and that a health check has run since the question was first asked.
+"""
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gossip.drain import protocol
+from gossip.drain.hold_query import (
+    MAX_BACKENDS,
+    MAX_REASON,
+    Counters,
+    HoldRequest,
+    Question,
+    Report,
+    Verdict,
+    tags_digest,
+)
+from gossip.drain.holds import Phase, Target, holds_in
+from gossip.drain.targets import all_targets
+from gossip.serf.members import SerfMember
+from lb.deploy.backend_hosts import Snapshot
+from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys
+from lb.deploy.turn_report import cancel_report, rejection, turn_report
+from lb.drain.drain_progress import DrainProgress
+from lb.drain.leaves import RELEASE_TIME
+from lb.policy.health import Health
+from lb.policy.holds import covers
+from lb.policy.observations import fact_of
+from lb.policy.plan import (
+    NO_BACKEND,
+    NOT_CONFIGURED,
+    Registration,
+    Server,
+    as_if_undrained,
+    read_registrations,
+)
+from lb.policy.reconciler import Reconciler
+from lb.policy.rules import DrainReason
+from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
+
+CHECK_MARGIN = 1.1
+"""A factor on the check interval, for a load balancer that spreads its checks or starts one late."""
+SLOW_START_STEP = 25
+"""Percent of a slow start that are reported as one step, so that the deploy logs few lines."""
+_USE_VERDICTS = (Verdict.UNHEALTHY, Verdict.PENDING, Verdict.WITHHELD, Verdict.YES)
+"""The verdicts about single servers. The first one that any server has is reported."""
+
+
+class FreshCheck:
+    """Finds out when a server has passed a health check that began after this object's first poll."""
+
+    def __init__(self) -> None:
+        self._idle_at: float | None = None  # when no check was in progress; every later check is fresh
+        self._is_fresh = False
+
+    def has_passed(self, server: ServerView, now: float) -> bool:
+        """Take one poll of the server."""
+        if server.health.is_down and server.traffic is Traffic.DOWN:
+            self._is_fresh = True  # only a later check can bring it UP
+        elif server.traffic is Traffic.MAINTENANCE:
+            self._idle_at, self._is_fresh = None, False  # it is not being checked
+        elif not server.check.is_running:
+            self._idle_at = now if self._idle_at is None else self._idle_at
+            self._is_fresh |= now >= self._idle_at + server.check_interval * CHECK_MARGIN
+        is_passing = server.check.state is CheckState.PASSED and not server.check.is_changing
+        return self._is_fresh and server.health.is_up and is_passing
+
+
+class ResponseCounts:
+    """Counts the responses of a deploy's servers and of their peers in one backend, since the first poll."""
+
+    def __init__(self) -> None:
+        self._own = self._peers = Responses()
+        self._totals: dict[ServerName, Responses] = {}  # at the previous poll
+
+    def count(self, backend: str, own: Collection[ServerName], snapshot: Snapshot) -> Counters:
+        """Take one poll. A server is a peer only while no deploy or drain is working on it."""
+        hosts = snapshot.backend(backend).hosts.values()
+        changing = {host.name for host in hosts if not all(hold.is_waiting for hold in host.holds)}
+        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in changing}
+        names = (name for name in snapshot.servers or () if name.backend == backend)
+        counted = (name for name in names if name in own or name not in excluded)
+        before, self._totals = self._totals, {name: snapshot.error_rates.total(name) for name in counted}
+        for name, total in self._totals.items():
+            increase = total - before.get(name, total)
+            if increase.total < 0:  # the server was removed and added again
+                continue
+            if name in own:
+                self._own += increase
+            else:
+                self._peers += increase
+        return Counters(self._own.total, self._own.errors, self._peers.total, self._peers.errors)
+
+
+class _Subject(NamedTuple):
+    """What the targets of a request are at this load balancer."""
+
+    registrations: Sequence[Registration]
+    servers: Sequence[Server]  # includes those that the member no longer advertises: they may have requests
+    backends: Sequence[str]
+    rejections: str
+
+
+def _subject(member: SerfMember, targets: Sequence[Target], decisions: Reconciler) -> _Subject:
+    config, tags = decisions.config, member.tags
+    registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), config)
+    registrations = [each for each in registrations if covers(targets, each, tags, config)]
+    own = (each for each in decisions.plan.servers if each.member == member.name)
+    servers = [each for each in own if covers(targets, each, tags, config)]
+    backends = {each.backend for each in registrations} | {each.backend for each in servers}
+    rejected = "; ".join(str(each) for each in rejections if each.reason not in (NO_BACKEND, NOT_CONFIGURED))
+    if not rejected:  # a service without containers has no server for now
+        backends |= {target.service for target in targets if target.service in config.backends}
+    return _Subject(registrations, servers, sorted(backends), rejected)
+
+
+class HoldInquiry:
+    """One question of one member. If `is_legacy`, it came as `protocol.USE`, which promises less."""
+
+    def __init__(self, member: str, seen: SeenDeploys, *, is_legacy: bool = False) -> None:
+        self.member = member
+        self.progress = DrainProgress()
+        self._seen = seen
+        self._is_legacy = is_legacy
+        self._checks: dict[Server, FreshCheck] = {}
+        self._counts: dict[str, ResponseCounts] = {}
+        self._cancelled: list[SeenDeploy] | None = None
+
+    def report(self, request: HoldRequest, snapshot: Snapshot, blocker: str = "") -> Report:
+        """Return the report for the member's latest `request`.
+
+        `blocker` says why the load balancer applies no changes, if it does not.
+        """
+        member = snapshot.decisions.member(self.member)
+        if member is None or request.tags not in (None, tags_digest(member.tags)):
+            return Report(Verdict.PENDING, "this host's tags have not arrived yet")
+        if request.question is Question.CANCEL:
+            return self._cancel_report(request, snapshot.decisions)
+        subject = _subject(member, request.targets, snapshot.decisions)
+        report = self._report(request, member, subject, snapshot)
+        reason = blocker if blocker and report.verdict is Verdict.PENDING else report.reason
+        return replace(report, reason=reason[:MAX_REASON], backends=tuple(subject.backends[:MAX_BACKENDS]))
+
+    def _report(
+        self, request: HoldRequest, member: SerfMember, subject: _Subject, snapshot: Snapshot
+    ) -> Report:
+        views = snapshot.servers
+        if not subject.backends:
+            return Report(Verdict.NOT_MINE, subject.rejections)
+        if views is None:  # not even a turn can be given, because every host would seem healthy
+            return Report(Verdict.PENDING, "the proxy does not respond")
+        if request.question is Question.TURN:
+            return turn_report(self.member, request, subject.backends, self._seen, snapshot)
+        if request.question is Question.SERVERS:
+            # The servers of a backend are checked alike, and this host's may not be configured yet.
+            checked = (view for name, view in views.items() if name.backend == subject.backends[0])
+            return Report(Verdict.YES, check_headers=next((view.check_headers for view in checked), ()))
+        if request.question is Question.USE:
+            return self._use_report(subject, views, snapshot)
+        forbids_traffic = any(hold.forbids_traffic for hold in holds_in(member.tags) if hold.id == request.id)
+        return self._rejection(request, snapshot) or self._drain_report(
+            subject.servers, views, snapshot, forbids_traffic=forbids_traffic
+        )
+
+    def _rejection(self, request: HoldRequest, snapshot: Snapshot) -> Report | None:
+        """Return the report for a deploy that has its turn, but must not start its command after all."""
+        deploy = self._seen.find(self.member, request.id)
+        if deploy is None or not request.is_cancellable:
+            return None
+        return rejection(deploy, request, self._seen, snapshot)
+
+    def _cancel_report(self, request: HoldRequest, decisions: Reconciler) -> Report:
+        backends = decisions.config.backends
+        backend = next((target.service for target in request.targets if target.service in backends), None)
+        if backend is None:
+            return Report(Verdict.NOT_MINE, backends=tuple(backends[:MAX_BACKENDS]))
+        if self._cancelled is None:  # a repeated query must not cancel a rollback that has appeared since
+            self._cancelled = self._seen.cancel(backend, f"an operator ran 'gossip cancel' on {self.member}")
+        return cancel_report(self._cancelled, backend, self._seen)
+
+    def _drain_report(
+        self, servers: Sequence[Server], views: Servers, snapshot: Snapshot, *, forbids_traffic: bool
+    ) -> Report:
+        decisions, backends = snapshot.decisions, {server.backend for server in servers}
+        serving = {each.backend for each in servers if each.key in decisions.last_servers}
+        replaceable_in = {backend for backend in serving if _has_other_server(backend, servers, snapshot)}
+        report = self.progress.report(
+            servers, views, decisions, replaceable_in, forbids_traffic=forbids_traffic
+        )
+        if report.verdict is Verdict.NEEDED:
+            hosts = (host for backend in replaceable_in for host in snapshot.backend(backend).hosts.values())
+            others = (hold for host in hosts if host.name != self.member for hold in host.holds)
+            return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
+        if report.verdict.is_final:
+            decisions.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
+        return report
+
+    def _use_report(self, subject: _Subject, views: Servers, snapshot: Snapshot) -> Report:
+        decisions = snapshot.decisions
+        advertised = {(each.key, each.host, each.port) for each in subject.registrations}
+        current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
+        reports = [
+            self._server_report(
+                each, decisions.draining.get(each.key), views.get(each.full_name), snapshot.now
+            )
+            for each in current
+        ]
+        if len(current) < len(advertised) or {each.backend for each in current} != set(subject.backends):
+            reason = decisions.refused().get(self.member, "it is not in the configuration yet")
+            reports.append(Report(Verdict.PENDING, reason))
+        own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
+        counters = {
+            backend: self._counts.setdefault(backend, ResponseCounts()).count(backend, own, snapshot)
+            for backend in subject.backends[:MAX_BACKENDS]
+        }
+        is_redirect = any(view.check.is_redirect for view in own.values())
+        return replace(
+            min(reports, key=lambda report: _USE_VERDICTS.index(report.verdict)),
+            requests=sum(view.requests for view in own.values()),
+            has_http_check=all(view.check.is_http for view in own.values()),
+            counters=counters,
+            warning="its health check gets only a redirect, which proves little" if is_redirect else "",
+        )
+
+    def _server_report(
+        self, server: Server, drained: DrainReason | None, view: ServerView | None, now: float
+    ) -> Report:
+        if view is None or view.address not in ("", server.address):
+            return Report(Verdict.PENDING, f"the proxy does not have {server.address} yet")
+        if view.is_manual and view.traffic is Traffic.MAINTENANCE:
+            return Report(Verdict.WITHHELD, "an operator has put it into maintenance")
+        is_fresh = self._checks.setdefault(server, FreshCheck()).has_passed(view, now)
+        is_down = view.is_down or (view.check.has_failed and not view.check.is_changing)
+        if self._is_legacy:
+            is_fresh = view.health.is_up or drained is DrainReason.DRAINED
+            is_down = view.is_down and not is_fresh
+        if drained not in (None, DrainReason.DRAINED):
+            verdict = Verdict.UNHEALTHY if drained is DrainReason.SILENT else Verdict.PENDING
+            return Report(verdict, drained.value)
+        if is_down:
+            return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
+        if view.check.exists and not is_fresh:
+            return Report(Verdict.PENDING, "no new health check has finished yet")
+        return self._traffic_report(server, drained, view)
+
+    def _traffic_report(self, server: Server, drained: DrainReason | None, view: ServerView) -> Report:
+        """Return the report for a server that is healthy."""
+        if drained is not None or view.is_manual:
+            return Report(Verdict.WITHHELD, "an operator has drained it")
+        if view.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or view.health is Health.EXCLUDED:
+            return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
+        if not view.traffic.gets_requests:
+            return Report(Verdict.PENDING, "it is still drained")
+        if view.slow_start < FULL_WEIGHT and not self._is_legacy:
+            done = view.slow_start - view.slow_start % SLOW_START_STEP
+            return Report(Verdict.PENDING, f"healthy, in slow start ({done}% done)")
+        return Report(Verdict.YES, "" if view.check.exists else "without a health check")
+
+
+def is_worth_sending(report: Report) -> bool:
+    """Return whether the member should get `report` at once, instead of waiting for a better one."""
+    return report.verdict.is_final or report.verdict in (Verdict.QUEUED, Verdict.CANCELLED)
+
+
+def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) -> bool:
+    """Return whether `backend` has a server that could replace the `held` ones, healthy or not."""
+    planned = (each for each in snapshot.decisions.plan.servers if each.backend == backend)
+    if any(each.weight for each in planned if each not in held):
+        return True
+    # After a reboot, the server of a failed deploy is not configured until it is repaired.
+    others = (host for host in snapshot.backend(backend).hosts.values() if host.name != held[0].member)
+    return any(host.is_present and host.failed_holds for host in others)
+
+
+def legacy_request(member: str, payload: bytes, decisions: Reconciler) -> HoldRequest:
+    """Return the request that a `protocol.USE` query stands for."""
+    if (names := protocol.names_of(payload)) is not None:
+        return HoldRequest(Question.USE, "", tuple(Target(name) for name in sorted(names)))
+    found = decisions.member(member)
+    return HoldRequest(Question.USE, "", all_targets(found.tags if found else {}, decisions.config.role_tag))
+
+
+def legacy_response(report: Report) -> bytes:
+    """Return `report` as a response to `protocol.USE`."""
+    if report.verdict is Verdict.YES:
+        return protocol.USED
+    if report.verdict is Verdict.NOT_MINE and not report.reason:
+        return protocol.NOT_MINE
+    status = protocol.HELD if report.verdict is Verdict.WITHHELD else protocol.UNUSED
+    return status + protocol.REASON_SEPARATOR + report.reason.encode(errors="replace")

@@ -1,0 +1,102 @@
+"""Connects `open_queries` to an agent and a load balancer: receives queries, polls, and responds."""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+import trio
+
+from gossip.agent.agent import Agent
+from gossip.drain.protocol import DRAINED
+from gossip.errors import LocalProtocolError
+from gossip.serf.queries import IncomingQuery
+from gossip.settings.duration import Seconds
+from lb.balancer import DrainingBalancer
+from lb.drain.leaves import Leave
+from lb.policy.reconciler import Reconciler
+from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
+
+MIN_POLL_TIME = 0.5
+"""Seconds that a poll may take even if a query is due earlier."""
+
+log = logging.getLogger("lb")
+
+
+class DrainResponder:
+    """Answers the queries that reach `agent`. `blocker` returns why no changes are applied, or ""."""
+
+    def __init__(
+        self,
+        agent: Agent,
+        decisions: Reconciler,
+        balancer: DrainingBalancer,
+        blocker: Callable[[], str] = str,
+    ) -> None:
+        self._agent = agent
+        self._balancer = balancer
+        self._blocker = blocker
+        self._queries = DrainQueries(decisions, balancer.error_rates, trio.current_time())
+        self._has_queries = trio.Event()
+        self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
+
+    async def run(self) -> None:
+        """Answer until cancelled."""
+        self._agent.queries.respondents.append(self._receive)
+        self._agent.driver.observers.append(self._queries.observe)
+        try:
+            while True:
+                while not self._queries.is_empty:
+                    await self._poll()
+                self._has_queries = trio.Event()
+                await self._has_queries.wait()
+        finally:
+            self._agent.queries.respondents.remove(self._receive)
+            self._agent.driver.observers.remove(self._queries.observe)
+
+    async def finish(self) -> None:
+        """Return when no leaving member awaits a response.
+
+        Once this load balancer has left, those members would stop while it still sends them requests.
+        """
+        while self._queries.leaves:  # noqa: ASYNC110 - it changes with each poll
+            await trio.sleep(SLOW_INTERVAL)
+
+    def _receive(self, query: IncomingQuery) -> None:
+        self._queries.add(query, self._agent.driver.node.member(query.source_node), trio.current_time())
+        self._has_queries.set()
+
+    async def _poll(self) -> None:
+        start, view = trio.current_time(), None
+        with trio.move_on_at(max(self._queries.next_due, start + MIN_POLL_TIME)):
+            view = await self._balancer.view()
+        views = None if view is None else view.servers
+        responses = self._queries.respond(views, trio.current_time(), self._blocker())
+        for leave in self._queries.leaves:
+            if leave.progress.has_sticky_clients:
+                await self._mark_down(leave)
+        for response in responses:
+            # A deploy without a hold relies on this: its new release must pass a health check to get traffic.
+            if response.leave is not None and response.leave.is_deploy and response.payload == DRAINED:
+                await self._mark_down(response.leave)
+            self._send(response)
+        # With a thousand servers a poll is slow, so leave half of the time to other tasks.
+        now = trio.current_time()
+        interval = 0.0 if self._queries.is_empty else self._queries.poll_interval(now)
+        await trio.sleep(max(interval, now - start))
+
+    async def _mark_down(self, leave: Leave) -> None:
+        with trio.move_on_after(MIN_POLL_TIME):
+            await self._balancer.mark_down([server.full_name for server in leave.servers])
+
+    def _send(self, response: PendingResponse) -> None:
+        for query in response.queries:
+            with suppress(LocalProtocolError):  # this query has timed out
+                self._agent.queries.respond(query, response.payload)
+        leave, now = response.leave, trio.current_time()
+        self._logged_until = {name: until for name, until in self._logged_until.items() if until > now}
+        if leave is not None and leave.servers and leave.name not in self._logged_until:
+            self._logged_until[leave.name] = leave.deadline + MARGIN
+            extra = {"event": "lb.drained", "member": leave.name, "answer": response.payload.decode()}
+            log.info(
+                "told a leaving member about its server", extra=extra | {"after": Seconds(now - leave.began)}
+            )

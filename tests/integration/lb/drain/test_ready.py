@@ -1,0 +1,57 @@
+"""``gossip ready`` with real agents, a real load balancer and HAProxy."""
+
+import json
+import signal
+
+import pytest
+
+from tests.support.site import STATIC, Site
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
+
+WAIT = "--wait=60s"
+
+
+@pytest.fixture
+def site(tmp_path):
+    with Site(tmp_path) as made:
+        yield made
+
+
+def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(site):
+    balancer = site.add_balancer()
+    assert "has not joined" in balancer.gossip("ready").stderr
+    host = site.add_host(application=STATIC)
+    done = host.gossip("ready", WAIT)
+    assert (done.returncode, done.stdout) == (0, "ready: web in rotation at lb-1\n"), done.stderr
+    assert balancer.in_rotation() == {host.address}
+    assert balancer.gossip("ready", WAIT).returncode == 0
+
+    (host.folder / "healthz").unlink()
+    eventually(lambda: not balancer.in_rotation(), what="the health check fails")
+    done = host.gossip("ready", "--remember")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert done.stderr.splitlines()[-1].startswith("not ready: web not in rotation (lb-1: ")
+
+    (host.folder / "healthz").write_text("ok")
+    assert host.gossip("ready", "--remember", WAIT).returncode == 0
+    balancer.stop()
+    host.kill_daemon()
+    assert host.gossip("ready").returncode == 1
+    assert host.gossip("ready", "--remember").returncode == 0
+
+    (file,) = host.folder.glob("gossip-ready-*/*.json")
+    saved = file.read_text()
+    for unusable in (json.dumps(json.loads(saved) | {"boot": "before a restart"}), saved[:-9]):
+        file.write_text(unusable)
+        assert "the agent does not respond" in host.gossip("ready", "--remember").stderr
+
+    file.write_text(saved)
+    host.signal_application(signal.SIGKILL)
+    host.server.wait()
+    done = host.gossip("ready", "--remember")
+    assert (done.returncode, done.stderr) == (
+        1,
+        f"not ready: nothing accepts connections at {host.address}:8000\n",
+    )
