@@ -151,6 +151,11 @@ class FailureDetector:
             self._deadlines.set(PingLate(seq), now)
         return True
 
+    def find_probe(self, seq: int) -> Probe | None:
+        """Return the periodic probe or the check with sequence number `seq`, or None."""
+        probe = self._probe
+        return probe if probe is not None and probe.seq == seq else self.checks.get(seq)
+
     def ping_timed_out(self, check: int) -> None:
         """Handle a late direct ping: ask relays to ping the target, and ping the target over TCP."""
         probe = self.checks[check] if check else self._probe
@@ -232,7 +237,7 @@ class FailureDetector:
             self._deadlines.cancel(RelayLate(ack.seq))
             self._reply(relay.requester, encode(Ack(relay.seq)))
             return None
-        probe = self._find_probe(ack.seq)
+        probe = self.find_probe(ack.seq)
         if probe is None or probe.is_acked:
             return None
         probe.receive_ack(ack.seq)
@@ -246,24 +251,24 @@ class FailureDetector:
 
     def receive_nack(self, nack: Nack, source: Address, now: float) -> None:
         """Handle a nack, which means that the relay is reachable but has had no ack from the target."""
-        if (probe := self._find_probe(nack.seq)) is not None:
+        if (probe := self.find_probe(nack.seq)) is not None:
             probe.receive_nack(nack.seq, source)
             if probe.all_relays_nacked and probe.is_target_absent:
                 self._advance_deadline(probe, max(now, probe.started + self._ack_timeout(now)))
 
     def receive_stream_ack(self, seq: int) -> None:
         """Record that the target of probe `seq` acked the TCP ping."""
-        if (probe := self._find_probe(seq)) is not None:
+        if (probe := self.find_probe(seq)) is not None:
             probe.receive_stream_ack(seq)
 
     def receive_stream_accepted(self, seq: int) -> None:
         """Record that the target's host accepted the TCP connection of probe `seq`."""
-        if (probe := self._find_probe(seq)) is not None:
+        if (probe := self.find_probe(seq)) is not None:
             probe.receive_stream_accepted(seq)
 
     def receive_stream_failure(self, seq: int, reason: str, now: float, *, refused: bool) -> None:
         """Record that the TCP connection of probe `seq` could not be opened, or broke."""
-        if (probe := self._find_probe(seq)) is not None:
+        if (probe := self.find_probe(seq)) is not None:
             probe.receive_stream_failure(seq, reason, refused=refused)
             if refused:
                 # Wait one more ack timeout, because a relay may still reach the target.
@@ -314,11 +319,6 @@ class FailureDetector:
         if self._config.verifiers and not self._health.score and at < self._deadlines.when(verdict) < inf:
             self._deadlines.set(verdict, at)
             probe.deadline = at
-
-    def _find_probe(self, seq: int) -> Probe | None:
-        """Return the periodic probe or the check with sequence number `seq`, or None."""
-        probe = self._probe
-        return probe if probe is not None and probe.seq == seq else self.checks.get(seq)
 
     def _record_result(self, probe: Probe) -> None:
         probe.target.is_heard |= probe.succeeded

@@ -8,7 +8,7 @@ order in which Go declares them. Each field is annotated with its name and type 
 The class attribute `TYPE` gives the type byte that precedes the message.
 
 A `Layout` is built from such a declaration. It writes the fields in ASCII order, which reproduces Go's output
-byte for byte. It reads them by the rules in `dialect`. See docs/protocol 0.1 and 0.2.
+byte for byte. It reads them by the rules in `msgpack_compat`. See docs/protocol 0.1 and 0.2.
 """
 
 from collections.abc import Callable

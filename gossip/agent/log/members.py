@@ -77,6 +77,16 @@ class MemberEventLog:
                 "peer encrypts with a different key", extra={"peer": peer, "key": used, "ours": primary}
             )
 
+    def report_tcp_only(self, member: str, address: Address, now: float) -> None:
+        """Log that a probe was acked over TCP but not over UDP, at most once a minute for each member."""
+        held = self._log_limiter.admit(f"udp {member}", now)
+        if held is not None:
+            remedy = f"allow UDP to port {address.port} in both directions, or run 'gossip doctor'"
+            log.warning(
+                "member responds over TCP but not over UDP",
+                extra={"member": member, "addr": address, "remedy": remedy, "withheld": held},
+            )
+
     def report(self, effect: Reported, now: float) -> None:
         """Log one effect."""
         match effect:

@@ -9,6 +9,7 @@ from typing import Protocol
 import trio
 
 from gossip.agent.log.exceptions import BugReporter
+from gossip.agent.log.members import MemberEventLog
 from gossip.agent.node.join import Apply, Joins
 from gossip.agent.node.streams import StreamHost, Streams
 from gossip.agent.node.symptoms import Symptoms
@@ -31,6 +32,7 @@ log = logging.getLogger("gossip.agent")
 class OutgoingHost(StreamHost, Protocol):
     """The part of the driver's interface that `OutgoingStreams` uses."""
 
+    event_log: MemberEventLog
     symptoms: Symptoms
 
     @property
@@ -114,6 +116,7 @@ class OutgoingStreams:
                 reply = await self._streams.exchange(effect.to, effect.ping, partial(self._accepted, effect))
                 if isinstance(reply, Ack) and reply.seq == effect.seq:
                     self._host.apply(lambda node, now: node.stream_ping_answered(effect.seq, now))
+                    self._start(partial(self._warn_unless_udp_acks, effect))
         except (OSError, RemoteProtocolError, trio.TooSlowError) as error:
             reason = dial_error(error, effect.to)
             refused = isinstance(error, OSError) and error.errno in NO_LISTENER_ERRNOS
@@ -121,6 +124,15 @@ class OutgoingStreams:
             log.debug("stream ping failed", extra={"member": effect.node, "reason": reason})
         finally:
             self.count -= 1
+
+    async def _warn_unless_udp_acks(self, ping: OpenStreamPing) -> None:
+        """Warn if the probe of `ping`, which was acked over TCP, has no UDP ack at its deadline."""
+        probe = self._host.node.swim.detector.find_probe(ping.seq)
+        if probe is None:  # the probe has ended, or the ping belongs to `gossip doctor`
+            return
+        await trio.sleep_until(probe.deadline)
+        if not probe.is_acked:
+            self._host.event_log.report_tcp_only(ping.node, ping.to, self._host.now())
 
     def _accepted(self, ping: OpenStreamPing) -> None:
         self._host.apply(lambda node, now: node.stream_ping_accepted(ping.seq, now))

@@ -72,6 +72,8 @@ def test_finds_blocked_outbound_udp(net):
     one, two = pair(net)
     two.forbid("-p", "udp", "-s", one.host)
     assert only_finding(one) == ("udp", "n2", "n1 -> n2")
+    warning = 'msg="member responds over TCP but not over UDP" member=n2'
+    eventually(lambda: warning in one.log.read_text(), 20, "the warning in the log")
 
 
 def test_finds_blocked_inbound_udp(net):
