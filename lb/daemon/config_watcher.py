@@ -11,6 +11,7 @@ elsewhere, such as a missing certificate.
 import logging
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -46,7 +47,7 @@ _EDITED = "the operator edited the file"
 
 
 class ConfigWatcher:
-    """Watches the file from which `source` was read.
+    """Owns the current base configuration, and watches the file from which it was read.
 
     `plan_config` is the base for planning. The watcher adds the file's own servers and listeners to it after
     each edit. `config` returns the current settings.
@@ -57,31 +58,51 @@ class ConfigWatcher:
         source: BaseConfig,
         plan_config: PlanConfig,
         config: Callable[[], LbConfig],
-        sync: tuple[SyncTarget, ConfigApplier],
+        target: SyncTarget,
+        applier: ConfigApplier,
         controller: Controller,
         balancer: HAProxyBalancer,
     ) -> None:
-        self.source = source
+        self._source = source
+        self._watch = trio.CancelScope()
         self._plan_config = plan_config
         self._config = config
-        target, self._applier = sync
+        self._applier = applier
         self._file, self._changes, self._haproxy = target.file, target.changes, target.haproxy
         self._controller = controller
         self._balancer = balancer
         self._files: tuple[Path, ...] = ()  # the files that HAProxy was last seen to read
         self._named_paths: tuple[Path, ...] = ()  # the files and directories on its command line
 
+    @property
+    def source(self) -> BaseConfig:
+        """What haproxy.cfg is rendered from."""
+        return self._source
+
+    def use(self, source: BaseConfig) -> None:
+        """Replace the base configuration. If `source` comes from another file, watch that file instead."""
+        if source.followed != self._source.followed:
+            self._watch.cancel()
+        self._source = source
+
     async def run(self) -> None:
-        """Watch the files until cancelled. With the built-in template, return at once."""
-        if self.source.followed is None:
-            return
-        with WatchedFiles(self._watched_paths, self._fingerprint, POLL_INTERVAL) as files:
+        """Watch the files until cancelled. A Jinja2 template is not watched."""
+        while True:
+            with trio.CancelScope() as self._watch:
+                if self.source.followed is None:
+                    await trio.sleep_forever()
+                else:
+                    await self._follow(self.source.followed)
+
+    async def _follow(self, path: Path) -> None:
+        watched_paths, fingerprint = partial(self._watched_paths, path), partial(self._fingerprint, path)
+        with WatchedFiles(watched_paths, fingerprint, POLL_INTERVAL) as files:
             first = await files.poll()
             has_unread_files = bool(self._files) and not self.source.files.is_known
             known, retry_at = None if has_unread_files else first, math.inf
             while True:
                 known = await files.settled_change(known, retry_at, self._note_writing)
-                works = await self._apply_edit()
+                works = await self._apply_edit(path)
                 retry_at = math.inf if works else trio.current_time() + RETRY_INTERVAL
 
     def _note_writing(self) -> None:
@@ -90,11 +111,12 @@ class ConfigWatcher:
         if self._changes.has_pending_edit:
             self._applier.check_now()
 
-    async def _apply_edit(self) -> bool:
+    async def _apply_edit(self, path: Path) -> bool:
         """Apply the file's current content, and return whether it works."""
         settings = self._config()
         try:
-            content, files = await trio.to_thread.run_sync(self._read)
+            content, files = await trio.to_thread.run_sync(self._read, path)
+            await trio.lowlevel.checkpoint()  # a reload may have switched to another file
             before = self.source.files
             others_changed = (files.others, files.is_known) != (before.others, before.is_known)
             if self.source.is_shared and not others_changed and self._has_unchanged_user_lines(content):
@@ -109,21 +131,20 @@ class ConfigWatcher:
             self._reject(str(error))
             return False
         if self._config() is not settings:  # a reload came in between, and may have added backends
-            return await self._apply_edit()
+            return await self._apply_edit(path)
         if source.is_shared:
             self._changes.accept_edit(content)
             self._haproxy.use_state_file(
                 self._config().sockets.state_file
             )  # a symbolic link may have changed
-        self.source = source
+        self.use(source)
         self._applier.note_edit_result(None)
         self._controller.reconfigure(plan_config)
         # Use the controller's current plan, not `plan`, because servers may have changed during validation.
         self._balancer.use_renderer(source.renderer, _EDITED, self._controller.decisions.plan)
         return True
 
-    def _watched_paths(self) -> Sequence[Path]:
-        assert self.source.followed is not None
+    def _watched_paths(self, path: Path) -> Sequence[Path]:
         config = self._config()
         master = running_master(config.sockets.existing_master(), config.target)
         # While HAProxy is not running, assume that it will read the same files again.
@@ -131,19 +152,17 @@ class ConfigWatcher:
             self._files, self._named_paths = master.files, master.paths
         # A master that starts with other files creates its socket anew.
         sockets = (config.sockets.master, *config.sockets.other_masters)
-        return (self.source.followed, *self._files, *self._named_paths, *sockets)
+        return (path, *self._files, *self._named_paths, *sockets)
 
-    def _fingerprint(self, _watched: Sequence[Path]) -> tuple[Sequence[Path], Stamps]:
+    def _fingerprint(self, path: Path, _watched: Sequence[Path]) -> tuple[Sequence[Path], Stamps]:
         """Return a value that changes with the operator's file and with the other files of HAProxy."""
-        assert self.source.followed is not None
-        others = [path for path in self._files if path != self._config().target]
-        return self._files, stamps_of((self.source.followed, *others))
+        others = [other for other in self._files if other != self._config().target]
+        return self._files, stamps_of((path, *others))
 
-    def _read(self) -> tuple[bytes, FileSet]:
-        assert self.source.followed is not None
+    def _read(self, path: Path) -> tuple[bytes, FileSet]:
         if self.source.is_shared:
-            self._file.follow_link(self.source.followed)
-        content = read_bounded(self.source.followed, "configuration", MAX_CONFIG_BYTES)
+            self._file.follow_link(path)
+        content = read_bounded(path, "configuration", MAX_CONFIG_BYTES)
         config = self._config()
         variables = variables_of(config) or self.source.files.variables
         return content, read_file_set(self._files, config.target, variables, is_alone=config.start_haproxy)

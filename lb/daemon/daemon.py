@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Callable, Sequence, Set
 from pathlib import Path
 from typing import NamedTuple
 
-import msgspec
 import trio
 
 from gossip.agent.agent import BackgroundTask
@@ -94,7 +93,7 @@ class Daemon:
             self._file.haproxy_user = self._haproxy_user
         self._https = open_https(config, None)
         self._https_watch = trio.CancelScope()
-        self._source = source = with_certificates(source, self._https)
+        source = with_certificates(source, self._https)
         self._agent_plan_config = plan_config  # without the entries of the base configuration
         self._plan_config = source.with_static_entries(plan_config)
         self._haproxy = haproxy = HAProxy(
@@ -109,7 +108,7 @@ class Daemon:
             target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )
         self._balancer = HAProxyBalancer(
-            _LatestRenderer(lambda: self._source.renderer), self._applier, target
+            _LatestRenderer(lambda: self._watcher.source.renderer), self._applier, target
         )
         self._controller = Controller(config.settle, self._plan_config, self._balancer, trigger)
         self._core = Core(
@@ -125,7 +124,8 @@ class Daemon:
             source,
             plan_config,
             lambda: self._config,
-            (target, self._applier),
+            target,
+            self._applier,
             self._controller,
             self._balancer,
         )
@@ -310,13 +310,13 @@ class Daemon:
                     await self._https.watch(self._apply_certificates)
 
     def _apply_certificates(self) -> None:
-        self._source = with_certificates(self._source, self._https)
+        self._watcher.use(with_certificates(self._watcher.source, self._https))
         self._render_again("certificates changed")
 
     def _render_again(self, reason: str, plan: Plan | None = None) -> None:
         """Apply the current renderer, unless a take-over is still waiting for its first server."""
-        if self._source.followed is not None or not self._is_taking_over:
-            self._balancer.use_renderer(self._source.renderer, reason, plan)
+        if self._watcher.source.followed is not None or not self._is_taking_over:
+            self._balancer.use_renderer(self._watcher.source.renderer, reason, plan)
 
     def _note_decision(self, step: PlanStep, _now: float) -> None:
         self._is_taking_over &= not step.after.servers
@@ -352,8 +352,7 @@ class Daemon:
         return None if self._https is None else self._https.served_by(running.content if running else None)
 
     def _advise(self) -> str:
-        source = self._watcher.source
-        renderer = self._source.renderer if source.followed is None else source.renderer
+        renderer = self._watcher.source.renderer
         if self._advice[0] is not renderer:  # the dashboard asks often
             self._advice = renderer, health_check_note(renderer, self._controller.decisions.plan)
         return self._advice[1]
@@ -404,15 +403,11 @@ class Daemon:
         await self._balancer.prepare_renderer(source.renderer, plan)
         source = with_certificates(source, https)  # they may have changed since the validation
         self._plan_config = source.with_static_entries(self._agent_plan_config)
-        self._config, self._source = source.settings, source
+        self._config = source.settings
+        self._watcher.use(source)
         if https is not self._https:
             self._https = https
             self._https_watch.cancel()
-        watched = self._watcher.source  # the watcher cannot switch to another file
-        is_same_file = watched.followed == source.followed
-        self._watcher.source = (
-            source if is_same_file else msgspec.structs.replace(watched, settings=source.settings)
-        )
         self._controller.reconfigure(self._plan_config)
         self._render_again("configuration reloaded", self._controller.decisions.plan)
 
@@ -441,7 +436,7 @@ class Daemon:
             log.info("haproxy keeps serving", extra=extra)
 
     def _render(self, claims: Sequence[Registration]) -> bytes:
-        return self._source.renderer.render(make_plan(claims, self._plan_config).plan)
+        return self._watcher.source.renderer.render(make_plan(claims, self._plan_config).plan)
 
 
 def _make_state(haproxy: HAProxy) -> None:
