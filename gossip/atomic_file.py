@@ -8,6 +8,7 @@ followed.
 
 import errno
 import os
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -49,18 +50,27 @@ def replace_file(
 
     fd, name = tempfile.mkstemp(".tmp", prefix, path.parent)
     try:
-        with os.fdopen(fd, "wb") as file:
-            file.write(data)
-            if mode != OWNER_ONLY:
-                os.fchmod(file.fileno(), mode)
-            if durable:
-                file.flush()
-                os.fsync(file.fileno())
+        fill_file(fd, data, None if mode == OWNER_ONLY else lambda: os.fchmod(fd, mode), durable=durable)
         Path(name).replace(path)
     except BaseException:
         with suppress(OSError):
             Path(name).unlink()
         raise
+
+
+def fill_file(fd: int, data: bytes, set_permissions: Callable[[], None] | None, *, durable: bool) -> None:
+    """Write `data` to the new temporary file `fd`, and close it. The file is then ready to be renamed.
+
+    Raises:
+        OSError: the file cannot be written.
+    """
+    with os.fdopen(fd, "wb") as file:
+        file.write(data)
+        file.flush()
+        if set_permissions is not None:
+            set_permissions()
+        if durable:
+            os.fsync(fd)
 
 
 def overwrite_file(path: Path, data: bytes) -> None:

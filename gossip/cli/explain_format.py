@@ -4,8 +4,10 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
+from gossip.phrases import duration_text
 
-MINUTE, HOUR, DAY = 60, 3600, 86_400
+PRECISE_FOR = 120
+"""Seconds during which an age has tenths, because the steps of a suspicion follow each other closely."""
 LATEST = 253_402_300_799_000
 """The last second of the year 9999 in milliseconds: no later time can be formatted."""
 DETAIL = "    "
@@ -132,13 +134,7 @@ def seconds(milliseconds: int) -> str:
 def ago(milliseconds: int) -> str:
     """Return how long ago something happened, in a suitable unit."""
     past = max(0, milliseconds) / 1000
-    if past < MINUTE:
-        return f"{past:.1f} s ago"
-    if past < HOUR:
-        return f"{past / MINUTE:.0f} min ago"
-    if past < 2 * DAY:
-        return f"{past / HOUR:.0f} h ago"
-    return f"{past / DAY:.0f} days ago"
+    return f"{past:.1f} s ago" if past < PRECISE_FOR else f"{duration_text(past)} ago"
 
 
 def moment(milliseconds: int) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from gossip.drain.holds import ROLE_PREFIX, Target, advertised
 from gossip.drain.protocol import BALANCER
 from gossip.errors import ConfigError
-from gossip.host_port import MAX_PORT
+from gossip.host_port import parse_port
 from gossip.serf.tags import SERVICE, split_service_address
 
 PORT_TAG = "port"
@@ -90,5 +90,5 @@ def listens_at(target: Target, endpoint: Endpoint) -> bool:
 
 def _endpoint(text: str, default_host: str) -> Endpoint | None:
     host, port = split_service_address(text, default_host)
-    is_port = port.isascii() and port.isdigit() and len(port) <= 5 and 0 < int(port) <= MAX_PORT
-    return (host or default_host, int(port)) if is_port else None
+    number = parse_port(port)
+    return (host or default_host, number) if number else None

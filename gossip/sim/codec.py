@@ -32,7 +32,7 @@ MAX_CHUNK_BYTES = 4096
 class WireCodec:
     """Converts messages to bytes and back, like an agent with the given compression and encryption."""
 
-    __slots__ = ("_compress", "_keyring", "_rng", "bytes_sealed", "datagrams", "streams")
+    __slots__ = ("_compress", "_keyring", "_rng", "datagrams", "streams")
 
     def __init__(self, seed: int, *, compress: bool, encrypt: bool) -> None:
         self._rng = Random(f"bytes/{seed}")
@@ -40,7 +40,6 @@ class WireCodec:
         self._keyring = Keyring([self._rng.randbytes(KEY_BYTES)]) if encrypt else None
         self.datagrams = 0
         self.streams = 0
-        self.bytes_sealed = 0
 
     def seal(self, parts: Sequence[bytes], *, crc: bool) -> bytes:
         """Return the datagram that contains the encoded messages `parts`."""
@@ -48,7 +47,6 @@ class WireCodec:
             parts, compress=self._compress, crc=crc, encryption=self._keyring, nonce=self._nonce()
         )
         self.datagrams += 1
-        self.bytes_sealed += len(datagram)
         return datagram
 
     def unseal(self, datagram: bytes) -> list[bytes]:

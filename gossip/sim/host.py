@@ -80,7 +80,6 @@ class Host:
         "seeds",
         "stall",
         "stop_reason",
-        "streams_opened",
         "tags",
         "up_since",
         "waiting",
@@ -125,7 +124,6 @@ class Host:
         self.packets_sent = 0
         self.bytes_sent = 0
         self.packets_received = 0
-        self.streams_opened = 0
 
     def local_time(self, now: float) -> float:
         """Convert the simulated time `now` to the time on this host's monotonic clock."""

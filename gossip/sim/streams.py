@@ -186,7 +186,6 @@ class SimulatedStreams:
     ) -> TcpExchange:
         assert opener.node is not None
         opener.outgoing += 1
-        opener.streams_opened += 1
         deadline = self._schedule.now + opener.node.config.swim.stream_timeout
         exchange = TcpExchange(opener, to, request, on_end, deadline)
         if self._path is not None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from lb.cli.check_result import CheckResult
-from lb.haproxy.config.check_trial import has_plain_check, passes, try_check
+from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 from lb.policy.view import Servers

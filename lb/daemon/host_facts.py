@@ -15,8 +15,8 @@ import msgspec
 from gossip.errors import ConfigError
 from gossip.host_port import host_port
 from lb.config import LbConfig
+from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
-from lb.haproxy.config.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.ipv6 import ipv6_ports, why_no_ipv6
 from lb.haproxy.config.pages import find_page, read_page

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from gossip.errors import GossipError, RemoteProtocolError
+from gossip.phrases import listed
 from lb.state_files.state_file import StateFile
 
 if TYPE_CHECKING:
@@ -94,10 +95,10 @@ class DrainStore:
             self._records[record.name] = record
             has_changed = True
         if rejected:
+            names = listed([repr(name) for name in rejected], 1)
             raise FullError(
-                f"{MAX_DRAINS} servers are drained already, so there is no room for {rejected[0]!r}"
-                + (f" and {len(rejected) - 1} more" if len(rejected) > 1 else "")
-                + "; end a drain with 'gossip-lb undrain'"
+                f"{MAX_DRAINS} servers are drained already, so there is no room for {names}; "
+                "end a drain with 'gossip-lb undrain'"
             )
         return has_changed
 

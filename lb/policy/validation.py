@@ -11,8 +11,8 @@ from functools import lru_cache
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
+from gossip import host_port
 from gossip.errors import ConfigError
-from gossip.host_port import MAX_PORT
 from gossip.weights import MAX_WEIGHT
 from gossip.wire.address import METADATA_SERVICES
 
@@ -61,9 +61,8 @@ def server_id(name: str) -> int:
 
 
 def parse_port(text: str) -> int | None:
-    """Parse `text` as a plain decimal port in 1..65535. Return None if it is anything else."""
-    port = _parse_number(text)
-    return port if port is not None and 1 <= port <= MAX_PORT else None
+    """Parse `text` as a decimal port in 1..65535, without leading zeros. Return None if it is anything else."""
+    return None if text.startswith("0") else host_port.parse_port(text)
 
 
 def parse_weight(text: str) -> int | None:

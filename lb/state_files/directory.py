@@ -10,9 +10,11 @@ import stat
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from secrets import token_hex
 
+from gossip.atomic_file import fill_file
 from gossip.errors import ConfigError, GossipError, StartError, path_error
 from lb.state_files.lock import DirectoryLock
 
@@ -136,14 +138,10 @@ class Directory:
             fd = self.open(path.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         except OSError as error:
             raise SwapError(f"cannot create a candidate in {self.path}: {error.strerror}") from error
+        set_permissions = partial(self._set_permissions, fd, name, content) if self._set_permissions else None
         try:
             try:
-                with os.fdopen(fd, "wb") as out:
-                    out.write(content)
-                    out.flush()
-                    if self._set_permissions is not None:
-                        self._set_permissions(fd, name, content)
-                    os.fsync(fd)
+                fill_file(fd, content, set_permissions, durable=True)
             except OSError as error:
                 raise SwapError(f"cannot write the candidate {path}: {error.strerror}") from error
             yield path

@@ -7,7 +7,7 @@ from time import localtime, strftime
 from typing import NamedTuple
 from unicodedata import east_asian_width
 
-from gossip.cli.hold_format import age_text, hold_texts
+from gossip.cli.hold_format import hold_texts
 from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
 from gossip.drain.holds import HOLD, REASON
 from gossip.drain.protocol import TAG, in_name
@@ -20,6 +20,7 @@ from gossip.ipc.overview_bodies import (
     Overview,
     TimelineEvent,
 )
+from gossip.phrases import duration_text
 from gossip.serf.tags import SERVICE
 
 STYLES = {
@@ -240,7 +241,7 @@ def _row(
 ) -> str:
     state, now = state_of(member), cluster.now
     since = member.suspicion.since if member.suspicion else member.since
-    age = age_text(now - since) if since else ""
+    age = duration_text((now - since) / 1000) if since else ""
     trip = "" if member.round_trip is None else f"{member.round_trip / 1000:.1f} ms"
     if member.suspicion:  # it also takes the column of the services, so that it fits 80 columns
         details = _suspicion_details(member.suspicion, now)

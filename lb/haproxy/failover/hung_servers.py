@@ -8,7 +8,7 @@ independent signals agree:
 1. HAProxy's statistics show that the server is *stalled*: it has requests in flight and sends no responses,
    or it is DOWN (`lb.haproxy.failover.stall_detector`).
 2. Gossip, which is told to probe the server's member immediately, reports the member as suspect or failed.
-3. The server does not respond to a direct probe (`lb.haproxy.failover.http_probe`), or HAProxy's own health
+3. The server does not respond to a direct probe (`lb.probes`), or HAProxy's own health
    check has timed out.
 
 Two safeguards apply. If the local agent has not heard from any member recently, this host may be the one that
@@ -44,7 +44,6 @@ from lb.haproxy.api.master import POLL_INTERVAL
 from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.busy_servers import BusyServers, is_http, is_substitute
-from lb.haproxy.failover.http_probe import find_unresponsive
 from lb.haproxy.failover.sock_destroy import (
     ForbiddenError,
     TcpConnection,
@@ -57,6 +56,7 @@ from lb.haproxy.process.inspection import shares_network_namespace
 from lb.offload import offload
 from lb.policy.plan import Server, ServerKey
 from lb.policy.view import ServerName, Servers, ServerView
+from lb.probes import find_unresponsive
 
 log = logging.getLogger("lb")
 

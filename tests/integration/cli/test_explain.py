@@ -32,7 +32,7 @@ def test_failure_is_explained_with_reporters_times_and_probes():
         entry("failed", 4_000, failed),
     ) == [
         "n9 has failed, according to n1.",
-        "2025-11-24T16:00:00.000Z  (1 min ago)  suspected by n1 (this agent), whose probe got no answer",
+        "2025-11-24T16:00:00.000Z  (60.0 s ago)  suspected by n1 (this agent), whose probe got no answer",
         "    direct ping from n1, sent 2025-11-24T15:59:59.000Z: no answer in 1 s",
         "    indirect pings through n4 and n5: n4 got no answer either; n5 did not respond",
         "    ping over TCP: connection refused",
@@ -89,8 +89,8 @@ def test_headline_shows_the_current_status():
 
 
 def test_times_are_formatted_in_a_suitable_unit():
-    assert [ago(ms) for ms in (-5, 900, 59_000, 90_000, 7_200_000, 172_800_000)] == [
-        "0.0 s ago", "0.9 s ago", "59.0 s ago", "2 min ago", "2 h ago", "2 days ago",
+    assert [ago(ms) for ms in (-5, 900, 59_000, 120_000, 7_200_000, 172_800_000)] == [
+        "0.0 s ago", "0.9 s ago", "59.0 s ago", "2 min ago", "2 h ago", "2 d ago",
     ]  # fmt: skip
     assert moment(0) == "1970-01-01T00:00:00.000Z"
     assert moment(2**64 - 1) == moment(LATEST) == "9999-12-31T23:59:59.000Z"

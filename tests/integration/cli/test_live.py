@@ -16,7 +16,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.cli.hold_format import age_text
 from gossip.cli.tui.render import (
     SORTS,
     ViewOptions,
@@ -122,11 +121,6 @@ def test_keys_sort_filter_and_scroll():
     assert after_key(view, "escape", 24).filter == ""
     assert clamp_scroll(after_key(ViewOptions(), "end", 24), seen, 24).first == 28
     assert clamp_scroll(after_key(ViewOptions(), "up", 24), seen, 24).first == 0
-
-
-@pytest.mark.parametrize(("ms", "text"), [(-5, "0 s"), (59_999, "59 s"), (60_000, "1 min"), (10**9, "11 d")])
-def test_ages_have_one_unit(ms, text):
-    assert age_text(ms) == text
 
 
 def test_the_worst_load_balancer_is_shown_and_a_missing_report_is_never_ok():
