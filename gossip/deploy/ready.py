@@ -29,12 +29,21 @@ HEALTH_TIMEOUT = 1.0
 """Seconds that a load balancer gets to report the health of its own backends."""
 
 
+class Probe(Struct, frozen=True):
+    """The local check of one endpoint."""
+
+    address: str
+    port: int
+    paths: tuple[str, ...]  # as `Steps.checks_of` returns them
+    headers: dict[str, str]
+
+
 class Confirmation(Struct, frozen=True):
     """A successful check, with all that is needed to probe the same services without the agent."""
 
     message: str
     host: str = ""  # the address that the agent advertised
-    probes: tuple[tuple[str, int, dict[str, str]], ...] = ()  # host, port and the headers of the health check
+    probes: tuple[Probe, ...] = ()
 
 
 async def ready(host: DeployHost, options: Options) -> Confirmation:
@@ -57,7 +66,7 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
         await steps.soak(steps.targets)
     me = (await steps.own.view()).me
     probes = tuple(
-        (*endpoint, steps.check_headers.get(target, {}))
+        Probe(*endpoint, steps.checks_of(target), steps.check_headers.get(target, {}))
         for target in steps.targets
         for endpoint in endpoints(me.tags, me.host, [target])
     )
@@ -65,30 +74,30 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     return Confirmation(message, me.host, probes)
 
 
-async def still_ready(host: DeployHost, options: Options, earlier: Confirmation) -> str:
+async def still_ready(host: DeployHost, earlier: Confirmation) -> str:
     """Probe the services of an `earlier` success, and return what is true. No load balancer is involved.
 
     Raises:
-        RolloutError: a service does not accept connections, or fails one of `options.check`.
+        RolloutError: a service does not accept connections, or fails its ``--check``.
     """
-    problem = await _probe_again(host, options, earlier, earlier.host)
+    problem = await _probe_again(host, earlier, earlier.host)
     if problem:
         # The container may have been moved to another network. Only now is the agent needed, which may hang.
         with suppress(AgentLostError):
             own_address = (await host.view()).me.host
             if own_address != earlier.host:
-                problem = await _probe_again(host, options, earlier, own_address)
+                problem = await _probe_again(host, earlier, own_address)
     if problem:
         raise RolloutError(Result.UNHEALTHY, problem)
     return f"the local check passes (at the first success: {earlier.message})"
 
 
-async def _probe_again(host: DeployHost, options: Options, earlier: Confirmation, own_address: str) -> str:
+async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str) -> str:
     """Return why a service of the member at `own_address` fails its local check, or ""."""
-    for address, port, headers in earlier.probes:
-        endpoint = (own_address if address == earlier.host else address, port)
-        for check in options.check or ("",):
-            result = await host.probe(endpoint, check, headers)
+    for probe in earlier.probes:
+        endpoint = (own_address if probe.address == earlier.host else probe.address, probe.port)
+        for path in probe.paths:
+            result = await host.probe(endpoint, path, probe.headers)
             if result.problem:
                 return result.problem
     return ""

@@ -46,6 +46,7 @@ class Steps:
         # Raises `RolloutError` if the command is no longer wanted. It is called until the drain is confirmed.
         self.require_wanted: Callable[[ClusterView], None] = own.require_hold
         self.check_headers: dict[Target, dict[str, str]] = {}
+        self._tcp_targets: Sequence[Target] = ()  # get no HTTP request
         self._warnings: list[str] = []
         self._phase, self._phase_began = "", host.now()
         self._durations: dict[str, float] = {}
@@ -285,7 +286,7 @@ class Steps:
         if not found and not (target.is_role and target.tag in advertised(tags)):
             return NOT_ADVERTISED
         for endpoint in found:
-            for check in self.options.check or ("",):
+            for check in self.checks_of(target):
                 result = await self.host.probe(endpoint, check, self.check_headers.get(target, {}))
                 if result.problem:
                     return result.problem
@@ -293,11 +294,25 @@ class Steps:
                     self.warn(result.warning)
         return ""
 
+    def checks_of(self, target: Target) -> tuple[str, ...]:
+        """Return the paths to request from `target`. The path "" only opens a connection."""
+        if target in self._tcp_targets:
+            return ("",)
+        return self.options.check or ("",)
+
     async def learn_check_headers(self) -> None:
-        """Ask for the headers of each target's health check, so that ``--check`` sends the same request."""
+        """Ask how each target is checked, so that ``--check`` sends the same request, and only in HTTP."""
+        tcp_targets = []
         for target in self.targets if self.options.check else ():
             reports = (await self._ask_about([target])).having(Verdict.YES).values()
             self.check_headers[target] = dict(next((r.check_headers for r in reports if r.check_headers), ()))
+            if any(report.is_tcp for report in reports):
+                tcp_targets.append(target)
+        # If all targets are in TCP mode, then --check can only be meant for them.
+        if 0 < len(tcp_targets) < len(self.targets):
+            self._tcp_targets = tcp_targets
+            names = ", ".join(target.label for target in tcp_targets)
+            self.say(f"--check is not sent to {names}: in TCP mode, an accepted connection is enough")
 
     async def poll_use(self, targets: Sequence[Target], deadline: float) -> Poll:
         """Return the reports on whether `targets` are in rotation, once all are final or at `deadline`."""

@@ -101,6 +101,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     noun: str = "request"  # what `requests` counts, in the singular
     warning: str = ""  # for the operator
     check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
+    is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
 
 
 Message = TypeVar("Message", HoldRequest, Report)

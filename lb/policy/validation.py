@@ -61,7 +61,7 @@ def server_id(name: str) -> int:
 
 
 def parse_port(text: str) -> int | None:
-    """Parse `text` as a decimal port in 1..65535, without leading zeros. Return None if it is anything else."""
+    """Parse `text` as a decimal port in 1..65535, without leading zeros. Otherwise return None."""
     return None if text.startswith("0") else host_port.parse_port(text)
 
 

@@ -157,9 +157,7 @@ class HoldInquiry:
         if request.question is Question.TURN:
             return turn_report(self.member, request, subject.backends, self._seen, snapshot)
         if request.question is Question.SERVERS:
-            # The servers of a backend are checked alike, and this host's may not be configured yet.
-            checked = (view for name, view in views.items() if name.backend == subject.backends[0])
-            return Report(Verdict.YES, check_headers=next((view.check_headers for view in checked), ()))
+            return _servers_report(subject.backends[0], views)
         if request.question is Question.USE:
             return self._use_report(subject, views, snapshot)
         forbids_traffic = any(hold.forbids_traffic for hold in holds_in(member.tags) if hold.id == request.id)
@@ -265,6 +263,14 @@ class HoldInquiry:
 def is_worth_sending(report: Report) -> bool:
     """Return whether the member should get `report` at once, instead of waiting for a better one."""
     return report.verdict.is_final or report.verdict in (Verdict.QUEUED, Verdict.CANCELLED)
+
+
+def _servers_report(backend: str, views: Servers) -> Report:
+    """Return how the servers of `backend` are checked. The member's own may not be configured yet."""
+    for name, view in views.items():
+        if name.backend == backend:
+            return Report(Verdict.YES, check_headers=view.check_headers, is_tcp=view.responses is None)
+    return Report(Verdict.YES)
 
 
 def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) -> bool:

@@ -88,7 +88,8 @@ up_timeout = duration_option(
 )
 check_option = path_option(
     "A service gets traffic only after GET PATH returns 2xx, or 3xx with a warning. The request has the "
-    "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable.",
+    "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable. "
+    "Services in TCP mode are exempt if an HTTP service is checked too.",
 )
 
 

@@ -79,7 +79,7 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
 
     path = confirmation_path(f"{rpc_addr} {options.services} {options.check} {options.soak}")
     if (earlier := load_confirmation(path)) is not None:
-        return await still_ready(host, options, earlier)
+        return await still_ready(host, earlier)
     confirmation = await ready(host, options)
     try:
         save_confirmation(path, confirmation)

@@ -291,6 +291,14 @@ def test_every_check_is_sent_with_the_headers_of_the_load_balancers_check(host):
     assert (outcome.result, outcome.warnings) == (Result.UNHEALTHY, ("a redirect",))
 
 
+@pytest.mark.parametrize(("in_tcp_mode", "path_for_api"), [(["api"], ""), (["web", "api"], "/health")])
+def test_a_service_in_tcp_mode_gets_no_http_check_that_can_be_meant_for_another(in_tcp_mode, path_for_api):
+    host = VirtualHost(WEB | API)
+    host.reports |= dict.fromkeys(in_tcp_mode, replace(YES, is_tcp=True))
+    assert host.run(check=("/health",)).result is Result.OK
+    assert {(port, path) for (_, port), path, _ in host.probes} == {(80, "/health"), (81, path_for_api)}
+
+
 def test_a_failed_command_returns_only_untouched_services_that_are_ready():
     host = VirtualHost(WEB | API | {"svc.db": "82", "rel.api": "v1"})
     host.exit_code, host.replaces, host.broken = 7, {80}, {82}

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.deploy.host import AgentLostError, ProbeResult
 from gossip.deploy.outcome import RolloutError
-from gossip.deploy.ready import CONFIRM_TIME, Confirmation, ready, still_ready
+from gossip.deploy.ready import CONFIRM_TIME, Confirmation, Probe, ready, still_ready
 from gossip.drain import protocol
 from gossip.drain.health_query import HEALTH
 from gossip.drain.hold_query import Question, Report, Verdict
@@ -23,7 +23,7 @@ def check(host, *services, wait=0.0, **options):
 
 
 def check_again(host, earlier, **options):
-    return host.run(lambda host, options: still_ready(host, options, earlier), **options)
+    return host.run(lambda host, options: still_ready(host, earlier), **options)
 
 
 @pytest.mark.parametrize("version", [2, protocol.VERSION])
@@ -126,7 +126,7 @@ def test_later_checks_follow_a_container_to_its_new_address():
         async def probe(self, endpoint, _check, _headers):
             return ProbeResult("" if endpoint == ("10.0.0.1", 80) else "no route")
 
-    earlier = Confirmation("web in rotation at lb", "10.9.9.9", (("10.9.9.9", 80, {}),))
+    earlier = Confirmation("web in rotation at lb", "10.9.9.9", (Probe("10.9.9.9", 80, ("",), {}),))
     assert check_again(Moved(), earlier).startswith("the local check passes")
 
 

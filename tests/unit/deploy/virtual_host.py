@@ -5,7 +5,7 @@ from gossip.deploy.deploy import deploy
 from gossip.deploy.host import AgentLostError, ClusterView, MemberView, ProbeResult
 from gossip.deploy.outcome import Options
 from gossip.drain import hold_query, protocol
-from gossip.drain.hold_query import HoldRequest, Report, Verdict
+from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
 from gossip.drain.targets import parse_target
 from gossip.serf.tags import encode_tags
@@ -25,7 +25,8 @@ class VirtualHost:
     """The host web-1, with one load balancer. By default its command replaces the services, which then work.
 
     `reports` has the response to each question or legacy query: a value, None for no response, or a function
-    of the load balancer's name that returns one. `events` lists each phase of the hold, and the command.
+    of the load balancer's name that returns one. A service's name has the response about its servers.
+    `events` lists each phase of the hold, and the command.
     """
 
     def __init__(self, tags=WEB, version=protocol.VERSION):
@@ -117,6 +118,8 @@ class VirtualHost:
         request = hold_query.decode(payload, HoldRequest) if name == hold_query.NAME else (name, payload)
         self.requests.append(request)
         wanted = self.reports.get(request.question if name == hold_query.NAME else name, YES)
+        if name == hold_query.NAME and request.question is Question.SERVERS:
+            wanted = self.reports.get(request.targets[0].service if request.targets else None, wanted)
         reports = {member: wanted(member) if callable(wanted) else wanted for member in members}
         await self.sleep(seconds if None in reports.values() else 0.01)
         encode = hold_query.encode if name == hold_query.NAME else bytes

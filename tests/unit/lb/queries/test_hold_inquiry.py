@@ -135,6 +135,12 @@ def test_no_report_is_based_on_other_tags_than_the_member_has(balancer):
         assert verdicts(balancer, (0, DOWN), (1, UP), tags=tags_digest(tags))[-1] is verdict
 
 
+def test_the_report_says_whether_the_backend_is_in_tcp_mode(balancer):
+    balancer.show("a", UP, "api", responses=None)
+    assert balancer.ask("a", Question.SERVERS, targets=("api",)).is_tcp
+    assert not balancer.ask("a", Question.SERVERS).is_tcp
+
+
 def test_the_report_describes_the_health_check(balancer):
     headers = (("Host", "shop.example.com"), ("X-Forwarded-Proto", "https"))
     balancer.show("a", UP, "api", check_headers=headers, check=Check(CheckState.PASSED, http_status=301))
