@@ -7,7 +7,17 @@ name has the PID namespace, because containers can share a network namespace.
 import _socket
 import os
 
-NAME_PREFIX = "\0gossip-ready-"
+
+def is_marked() -> bool:
+    """Return whether the parent in this PID namespace has bound its marker."""
+    probe = _socket.socket(_socket.AF_UNIX, _socket.SOCK_DGRAM)
+    try:
+        probe.connect(_address())
+    except OSError:
+        return False
+    finally:
+        probe.close()
+    return True
 
 
 class HealthMarker:
@@ -27,6 +37,10 @@ class HealthMarker:
     def _bind(self) -> None:
         try:
             self._socket = _socket.socket(_socket.AF_UNIX, _socket.SOCK_DGRAM)
-            self._socket.bind(NAME_PREFIX + os.readlink("/proc/self/ns/pid"))  # noqa: PTH115
+            self._socket.bind(_address())
         except OSError:  # outside a container, another parent may have the name
             return
+
+
+def _address() -> str:
+    return "\0gossip-ready-" + os.readlink("/proc/self/ns/pid")  # noqa: PTH115 - pathlib is slow to import
