@@ -17,6 +17,7 @@ from gossip.sim.cluster import NO_HOST
 from lb.sim.balancer import Leave
 from lb.sim.containers import start_container, stop_container
 from lb.sim.roles import POOL, UNLABELLED, is_balancer
+from lb.sim.servers import Release
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -61,6 +62,10 @@ class SiteActions:
             "port": self._change_port,
             "switch": self._switch_application,
             "reuse": self._reuse_address,
+            "fail-database": self._fail_database,
+            "fail-host": self._fail_host,
+            "error-rate": self._set_error_rate,
+            "client-timeout": self._set_client_timeout,
             "start-container": self._start_container,
             "stop-container": self._stop_container,
             "drain": self._drain,
@@ -186,6 +191,31 @@ class SiteActions:
             self._servers.listen(host, service=UNLABELLED)
         yield float(duration)
         self._start(name, "0")
+
+    def _fail_database(self, duration: str) -> Script:
+        faults = self._servers.shared_faults
+        faults.database_outages += 1
+        yield float(duration)
+        faults.database_outages -= 1
+        faults.database_returned_at = self._cluster.now
+
+    def _fail_host(self, name: str, behaviour: str, duration: str) -> Script:
+        """Make the servers that now run on a host behave like a bad release for a while."""
+        releases = {each: each.release for each in self._servers.ports_of(self._host(name)).values()}
+        for process in releases:
+            process.release = Release(behaviour)
+        yield float(duration)
+        for process, release in releases.items():
+            process.release = release
+
+    def _set_error_rate(self, share: str) -> Script:
+        self._servers.shared_faults.error_share = float(share)
+        yield from ()
+
+    def _set_client_timeout(self, seconds: str) -> Script:
+        for balancer in self._balancers.values():
+            balancer.clients.timeout = float(seconds)
+        yield from ()
 
     def _start_container(self, name: str, port: str, service: str) -> Script:
         start_container(self._servers, self._host(name), int(port), service)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
+from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
 from gossip.sim.errors import InvariantViolationError
 from lb.sim.availability import AVAILABILITY
-from lb.sim.haproxy import WRONG, SimulatedRequest
+from lb.sim.haproxy import ABANDONED, NO_RESPONSE, WRONG, SimulatedRequest
 from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
@@ -47,6 +48,7 @@ class Clients:
         """
         self.sent = self.failed = self.wrong = 0
         self.has_sessions = False
+        self.timeout = inf  # seconds after which a client gives up
         self._cookies: dict[tuple[str, int], ServerKey] = {}
         self._is_misrouted = is_misrouted
         self._rng = Random(f"clients/{seed}")
@@ -86,6 +88,7 @@ class Clients:
             on_end=self._ended,
         )
         request.cookie = self._cookies.get(_session(request))
+        request.timeout = self.timeout
         return request
 
     def _ended(self, request: SimulatedRequest, reason: str) -> None:
@@ -93,6 +96,8 @@ class Clients:
             if self.has_sessions and request.number % 2 and request.sent_to is not None:
                 self._cookies[_session(request)] = request.sent_to.key
             return
+        if reason in (ABANDONED, NO_RESPONSE):
+            return  # as with a 500, the request has reached a server
         now = self._schedule.now
         if reason == WRONG:
             self.wrong += 1

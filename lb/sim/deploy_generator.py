@@ -36,6 +36,8 @@ SLOW_SHARE, SLOW_COMMAND_TIME = 0.2, 45.0
 """The fraction of scenarios with a command that outlasts the failure detection, and its duration."""
 PATIENT_SHARE = 0.3
 """The fraction of scenarios whose deploys have `LONG_DRAIN_TIMEOUT`."""
+RELEASES = tuple(each for each in Release if each not in (Release.CLOSES, Release.TRUNCATES))
+"""The releases of a rollout. Adding one changes the scenario of every seed."""
 NAMED_SHARE = 0.7
 """The fraction of scenarios whose deploys have ``--release``."""
 RUNNER_SHARE = 0.4
@@ -87,7 +89,7 @@ def generate_deploys(seed: int, max_nodes: int) -> Scenario:
 
 def _acts(servers: list[str], balancers: list[str], rng: Random, *, is_lossy: bool) -> list[AnyAction]:
     """Return a rollout, the deploys that overlap with it, faults, and at the end the expectations."""
-    release = rng.choice((Release.GOOD, rng.choice(list(Release)), rng.choice(list(Release))))
+    release = rng.choice((Release.GOOD, rng.choice(RELEASES), rng.choice(RELEASES)))
     slow_time = SLOW_COMMAND_TIME if rng.random() < SLOW_SHARE else 0.0
     is_patient = len(servers) < max(SERVER_COUNTS) and rng.random() < PATIENT_SHARE
     is_named, has_soak = rng.random() < NAMED_SHARE, rng.random() < 0.3

@@ -246,6 +246,8 @@ class SimulatedDeploy:
         if process is not None and check and process.release is Release.HANG:
             await _suspend(PROBE_TIMEOUT)
             return ProbeResult("no response")
+        if process is not None and check and not process.passes_check:
+            return ProbeResult("status 503")
         return ProbeResult("" if process is not None else "connection refused")
 
     def listener(self, endpoint: Endpoint) -> object:

@@ -15,11 +15,12 @@ from __future__ import annotations
 
 from collections import Counter
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING
 
 from lb.policy.health import Health
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
-from lb.sim.servers import ConnectFailure, Release, ServerProcess
+from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -43,6 +44,7 @@ DRAIN_DELAY = 0.005
 CHANGE_DELAY = 0.05
 """Seconds until a new server list takes effect through the Runtime API."""
 STOPPED, CUT_OFF, WRONG = "HAProxy was stopped", "502: cut off", "answered by a server of another backend"
+ABANDONED, NO_RESPONSE = "the client gave up", "502: the application sent no response"
 RESTART_TIME = 0.3
 """Seconds for which HAProxy is unavailable during a restart."""
 SERVER_TIMEOUT = 10.0
@@ -51,6 +53,7 @@ _CHECK_STATES = {
     None: CheckState.PASSED,
     ConnectFailure.REFUSED: CheckState.REFUSED,
     ConnectFailure.SILENT: CheckState.UNREACHABLE,
+    ConnectFailure.UNHEALTHY: CheckState.FAILED,
 }
 
 
@@ -70,6 +73,7 @@ class SimulatedRequest:
         "sent_to",
         "server",
         "since",
+        "timeout",
         "tries",
     )
 
@@ -90,6 +94,7 @@ class SimulatedRequest:
         self.is_idempotent = is_idempotent
         self.on_end = on_end
         self.cookie: ServerKey | None = None  # the server of the client's sticky session
+        self.timeout = inf  # seconds after which the client gives up
         self.retries = RETRIES
         self.tries = 0
         self.server: WorkerServer | None = None  # the server of the latest attempt
@@ -113,8 +118,7 @@ class WorkerServer:
         "is_up",
         "line",
         "name",
-        "responses",
-        "server_errors",
+        "outcomes",
         "streak",
     )
 
@@ -131,8 +135,7 @@ class WorkerServer:
         self.streak = 0  # consecutive checks that contradict `is_up`
         self.errors = 0  # consecutive failed connections
         self.in_flight = 0
-        self.responses = 0
-        self.server_errors = 0  # the 5xx among `responses`
+        self.outcomes = Counter[Outcome]()  # of the attempts that have ended
 
     @property
     def address(self) -> SocketAddress:
@@ -143,6 +146,11 @@ class WorkerServer:
     def gets_requests(self) -> bool:
         """Whether the server is in rotation."""
         return self.is_up and not self.is_drained
+
+    def end_attempt(self, outcome: Outcome) -> None:
+        """Count an attempt that is no longer in flight."""
+        self.in_flight -= 1
+        self.outcomes[outcome] += 1
 
     def begin_maintenance(self) -> None:
         """Stop all requests and health checks."""
@@ -202,14 +210,15 @@ class WorkerServer:
         check = Check(
             self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
         )
+        errors = self.outcomes[Outcome.ERROR] + self.outcomes[Outcome.TIMED_OUT]
         return ServerView(
             self.traffic,
             self.reported_health,
             check,
             self.line.address,
             requests=self.in_flight,
-            responses=self.responses,
-            errors=self.server_errors,
+            responses=errors + self.outcomes[Outcome.SUCCESS] + self.outcomes[Outcome.TRUNCATED],
+            errors=errors,
             old_requests=old_requests,
             check_interval=INTER,
         )
@@ -293,6 +302,11 @@ class SimulatedHAProxy:
             if found[name].is_down:
                 self.reported_down_at[server.line.member] = self._schedule.now
         return WorkerView(WorkerIdentity(self._workers_started, 0), taken_at, found)
+
+    def is_serving(self, backend: str) -> bool:
+        """Return whether `backend` has a server in rotation."""
+        servers = self._worker.servers.values() if self._worker is not None else ()
+        return any(each.gets_requests and each.name.backend == backend for each in servers)
 
     def is_disabled(self, member: str) -> bool:
         """Return whether a server of `member` is in maintenance."""
@@ -401,6 +415,8 @@ class SimulatedHAProxy:
                 return
             found = self._connect(worker_server.address)
             worker_server.is_checking = True
+            if isinstance(found, ServerProcess) and not found.passes_check:
+                found = ConnectFailure.UNHEALTHY
             if isinstance(found, ServerProcess):
                 self.passed_check_at[worker_server.address] = now
             wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
@@ -461,9 +477,12 @@ class SimulatedHAProxy:
             request.sent_to = server.line
             request.is_stray = not worker.has_drains
             process.on_death[request] = partial(self._lost, request, worker, server, request.tries)
-            finish = partial(self._finish, request, worker, server, process, address, request.tries)
-            duration = SERVER_TIMEOUT if process.release is Release.STALLS else request.duration
-            self._schedule.at(now + duration, finish)
+            outcome = process.outcome(self._rng, is_idempotent=request.is_idempotent)
+            ends_at = now + (SERVER_TIMEOUT if outcome is Outcome.TIMED_OUT else request.duration)
+            if request.since + request.timeout < ends_at:
+                outcome, ends_at = Outcome.ABANDONED, max(now, request.since + request.timeout)
+            finish = partial(self._finish, request, worker, server, address, request.tries, outcome)
+            self._schedule.at(ends_at, finish)
         else:
             wait = CONNECT_TIMEOUT if process is ConnectFailure.SILENT else 0.0
             self._schedule.at(now + wait, partial(self._refused, request, worker, server, process))
@@ -475,7 +494,7 @@ class SimulatedHAProxy:
         server: WorkerServer,
         failure: ConnectFailure,
     ) -> None:
-        server.in_flight -= 1
+        server.end_attempt(Outcome.NO_CONNECTION)
         server.record_connect_failure(failure)
         self._retry(request, worker, "503: no connection")
 
@@ -484,22 +503,28 @@ class SimulatedHAProxy:
         request: SimulatedRequest,
         worker: SimulatedWorker,
         server: WorkerServer,
-        process: ServerProcess,
         address: SocketAddress,
         attempt: int,
+        outcome: Outcome,
     ) -> None:
-        """Deliver the response, now that the server has had the time to produce it."""
-        if request.tries != attempt or not process.is_running:
+        """End the attempt, now that the server has had the time to respond or the client has given up."""
+        process = request.process
+        if request.tries != attempt or process is None or not process.is_running:
             return
         if self._connect(address) is ConnectFailure.SILENT:
             lost = partial(self._lost, request, worker, server, attempt)
             self._schedule.at(self._schedule.now + KEEPALIVE_TIMEOUT, lost)
             return
         del process.on_death[request]
-        server.in_flight -= 1
-        server.responses += 1
-        server.server_errors += process.release.fails(is_idempotent=request.is_idempotent)
-        self._end(request, worker, "" if process.backend == request.backend else WRONG)
+        server.end_attempt(outcome)
+        if outcome is Outcome.ABANDONED:
+            self._end(request, worker, ABANDONED)
+        elif outcome is Outcome.CLOSED and request.is_idempotent:
+            self._retry(request, worker, NO_RESPONSE)
+        elif outcome is Outcome.CLOSED:
+            self._end(request, worker, NO_RESPONSE)
+        else:
+            self._end(request, worker, "" if process.backend == request.backend else WRONG)
 
     def _lost(
         self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer, attempt: int
@@ -507,7 +532,7 @@ class SimulatedHAProxy:
         """Retry or fail a request whose connection was closed without a response."""
         if request.tries != attempt:
             return
-        server.in_flight -= 1
+        server.end_attempt(Outcome.CLOSED)
         if request.is_idempotent:
             self._retry(request, worker, "502: no answer")
         else:

@@ -6,7 +6,7 @@ A server starts and stops with the agent of its host, unless an operator command
 
 from __future__ import annotations
 
-from enum import Enum, StrEnum
+from enum import Enum, StrEnum, auto
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
@@ -20,6 +20,7 @@ from lb.sim.roles import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, ou
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator, Mapping
+    from random import Random
 
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
@@ -29,10 +30,23 @@ SocketAddress = tuple[str, int]
 
 
 class ConnectFailure(Enum):
-    """Why a connection attempt failed."""
+    """Why a connection attempt or a health check failed."""
 
     REFUSED = "refused"  # no process listens on the port
     SILENT = "no answer"  # the host is frozen, powered off or unreachable
+    UNHEALTHY = "unhealthy"  # the server accepts the connection, and responds to the health check with 503
+
+
+class Outcome(Enum):
+    """How one attempt to send a request to a server has ended."""
+
+    SUCCESS = auto()
+    ERROR = auto()  # the server sent a 5xx
+    NO_CONNECTION = auto()
+    CLOSED = auto()  # the connection was closed without a response
+    TIMED_OUT = auto()  # HAProxy gave up, and sent a 504
+    TRUNCATED = auto()  # the server sent a 200, and closed the connection in the middle of the body
+    ABANDONED = auto()  # the client gave up
 
 
 class Release(StrEnum):
@@ -42,21 +56,32 @@ class Release(StrEnum):
     CRASH = "crash"  # exits before it listens
     HANG = "hang"  # listens, but responds to no request and to no health check
     ERRORS = "errors"  # passes its health check, and responds to requests with 500
-    DROPS = "drops"  # passes its health check, and drops every POST, so that the client gets 502
+    DROPS = "drops"  # passes its health check, and responds to every POST with 502
     STALLS = "stalls"  # passes its health check, and responds to no request, so that the client gets 504
     DIES = "dies"  # works for a few seconds, and then exits
+    CLOSES = "closes"  # passes its health check, and closes each request's connection; retries hide the GETs
+    TRUNCATES = "truncates"  # passes its health check, and sends only a part of each body
 
-    def fails(self, *, is_idempotent: bool) -> bool:
-        """Return whether the client of a request that reaches this release gets a 5xx."""
-        if self is Release.DROPS:
-            return not is_idempotent
-        return self in (Release.ERRORS, Release.STALLS)
+
+_OUTCOMES = {
+    Release.ERRORS: Outcome.ERROR,
+    Release.STALLS: Outcome.TIMED_OUT,
+    Release.CLOSES: Outcome.CLOSED,
+    Release.TRUNCATES: Outcome.TRUNCATED,
+}
+
+
+class SharedFaults:
+    """The faults that all servers have at the same time, whatever their release."""
+
+    def __init__(self) -> None:
+        self.database_outages = 0  # in progress; every health check and every request needs the database
+        self.database_returned_at = -inf
+        self.error_share = 0.0  # the fraction of requests that get a 500, as with one broken URL
 
 
 class ServerProcess:
     """One listening server process. A restarted server is a new object."""
-
-    __slots__ = ("backend", "is_running", "on_death", "owner", "release", "released", "since", "vacant_since")
 
     def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
         self.owner = owner  # the name of the member on whose host it runs
@@ -64,10 +89,25 @@ class ServerProcess:
         # Each load balancer that has allowed this server to stop, with its drain response, such as b"drained"
         self.released: dict[str, bytes] = {}
         self.release = Release.GOOD
+        self.shared_faults = SharedFaults()
         self.since = since
         self.vacant_since = vacant_since  # when the previous process at this address stopped
         self.is_running = True
         self.on_death: dict[Hashable, Callable[[], None]] = {}  # a callback for each request in flight
+
+    @property
+    def passes_check(self) -> bool:
+        """Whether a health check that reaches the process passes."""
+        return not self.shared_faults.database_outages
+
+    def outcome(self, rng: Random, *, is_idempotent: bool) -> Outcome:
+        """Return what the process does with a request."""
+        if self.release in _OUTCOMES:
+            return _OUTCOMES[self.release]
+        if not self.passes_check or (self.release is Release.DROPS and not is_idempotent):
+            return Outcome.ERROR
+        share = self.shared_faults.error_share
+        return Outcome.ERROR if share and rng.random() < share else Outcome.SUCCESS
 
     def stop(self) -> None:
         """Stop the process and abort its requests in flight."""
@@ -81,6 +121,7 @@ class Servers:
     """All listening server processes, by address."""
 
     def __init__(self, cluster: Cluster) -> None:
+        self.shared_faults = SharedFaults()
         self._cluster = cluster
         self._processes: dict[SocketAddress, ServerProcess] = {}
         self._vacated_at: dict[SocketAddress, float] = {}
@@ -123,6 +164,7 @@ class Servers:
             self._processes[address] = ServerProcess(
                 host.name, service, self._cluster.now, self._vacated_at.get(address, -inf)
             )
+            self._processes[address].shared_faults = self.shared_faults
 
     def set_tags(self, host: Host, tags: Mapping[str, str]) -> None:
         """Replace the tags of `host`.
@@ -163,10 +205,10 @@ class Servers:
         return bool(self.ports_of(host))
 
     def of(self, backend: str) -> Iterator[tuple[SocketAddress, ServerProcess]]:
-        """Yield the address and the process of each server of `backend`."""
-        return (
-            (address, process) for address, process in self._processes.items() if process.backend == backend
-        )
+        """Yield the address and the process of each server of `backend` that passes its health check."""
+        for address, process in self._processes.items():
+            if process.backend == backend and process.passes_check:
+                yield address, process
 
     def connect(self, source: Host, address: SocketAddress) -> ServerProcess | ConnectFailure:
         """Return the process that accepts a connection from `source` to `address`, or the error."""
