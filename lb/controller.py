@@ -12,6 +12,7 @@ import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from typing import TypeVar
 
 import trio
 
@@ -20,14 +21,16 @@ from gossip.serf.effects import Effect
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
 from lb.offload import offload
-from lb.policy.decision import Change, PolicyPhase
+from lb.policy.decision import Change, PlanStep, PolicyPhase
 from lb.policy.dry_run import Forecast
 from lb.policy.health import Health, HealthByServer
 from lb.policy.holds import HeldServers
 from lb.policy.observations import events_to_keep
 from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
-from lb.policy.reconciler import PlanStep, Reconciler
+from lb.policy.reconciler import Reconciler
+from lb.policy.rotation import Cause, Subject
 from lb.policy.server_set import ServerSet, SettleConfig
+from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import Servers
 from lb.probes import MAX_CONNECTS, find_accepting
 
@@ -38,6 +41,8 @@ MAX_BACKLOG = 100_000
 """Beyond this many waiting events, `Controller.observe` reads the oldest, unless a thread is deciding."""
 REST_AFTER = 10.0
 """Seconds after the last requested decision from which the health of a quiet balancer is polled rarely."""
+
+SubjectT = TypeVar("SubjectT", bound=Subject)
 
 
 class DecisionTrigger:
@@ -118,9 +123,23 @@ class Controller:
         self._applied = self._reconciler.plan if is_replacing else None
 
     @property
-    def decisions(self) -> Reconciler:
-        """The current decisions, for status reports."""
+    def decisions(self) -> PolicySnapshot:
+        """The current decisions."""
+        return self._reconciler.snapshot
+
+    @property
+    def policy(self) -> Policy:
+        """The policy, for the code that answers the queries of members."""
         return self._reconciler
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the controller follows the agent's members yet."""
+        return self._reconciler.has_begun
+
+    def plan_for(self, registrations: Iterable[Registration]) -> Plan:
+        """Return the plan for the given registrations, without changing anything."""
+        return self._reconciler.plan_for(registrations)
 
     async def replanned(self, config: PlanConfig) -> Plan:
         """Return the current plan as it would be with other settings."""
@@ -168,16 +187,21 @@ class Controller:
             self._evaluation = None
             evaluation.set()
 
+    def exclude(self, cause: Cause, subjects: Mapping[SubjectT, int | None]) -> None:
+        """Drain exactly these members or servers for `cause`. Other causes are not affected.
+
+        Each value is the time at which the cause began, in milliseconds since 1970, or None if it is unknown.
+        """
+        if self._reconciler.exclude(cause, subjects.items()):
+            self._trigger.request()
+
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""
-        self._reconciler.drained = members
-        self._trigger.request()
+        self.exclude(Cause.OPERATOR_DRAIN, members)
 
     def avoid(self, silent: frozenset[ServerKey]) -> None:
         """Drain servers that respond to no request although their health checks pass."""
-        if self._reconciler.silent != silent:
-            self._reconciler.silent = silent
-            self._trigger.request()
+        self.exclude(Cause.UNRESPONSIVE, dict.fromkeys(silent))
 
     async def review(self) -> None:
         """Decide again with the balancer's current state, and return once the balancer has the decision."""

@@ -9,10 +9,9 @@ import logging
 from collections.abc import Hashable, Mapping, Sequence
 
 from gossip.settings.duration import Seconds
-from lb.policy.decision import ChangeDetails, PolicyPhase, PolicyState, Reason
+from lb.policy.decision import ChangeDetails, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
-from lb.policy.plan import INVALID_WEIGHT, NO_BACKEND, MappedName, Rejection, Server
-from lb.policy.reconciler import PlanStep
+from lb.policy.plan import MappedName, Rejection, RejectionKind, Server
 from lb.policy.rules import WaitReason
 
 log = logging.getLogger("lb")
@@ -76,12 +75,12 @@ class DecisionLog:
         self._logged[problem] = None
         if isinstance(problem, Rejection) and problem.service:
             extra = {"member": problem.member, "service": problem.service, "reason": problem.reason}
-            if problem.reason == INVALID_WEIGHT:
+            if problem.kind is RejectionKind.WEIGHT:
                 log.warning("weight ignored", extra=extra)
                 return
             # This is no cause for a warning: load balancers in one cluster may have different backends.
             log.log(
-                logging.INFO if problem.reason == NO_BACKEND else logging.WARNING,
+                logging.INFO if problem.kind is RejectionKind.UNKNOWN_BACKEND else logging.WARNING,
                 "service ignored",
                 extra=extra,
             )

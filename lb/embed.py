@@ -155,7 +155,7 @@ async def _run_until_failure(agent: Agent, controller: Controller, adapter: Bala
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controller.run, agent)
-            nursery.start_soon(DrainResponder(agent, controller.decisions, adapter).run)
+            nursery.start_soon(DrainResponder(agent, controller.policy, adapter).run)
     except Exception as error:
         return unwrap_group(error)
     raise AssertionError("the controller runs until it is cancelled")

@@ -67,7 +67,7 @@ class QueryHandlers:
         digests = await self._digests()
         frozen = to_builtins(self._applier.freeze)
         verdict = self._verdict(status, digests)
-        drained = sorted(self._controller.decisions.drained)
+        drained = sorted(self._controller.decisions.drained_members)
         return await as_long_json(
             {**status, "verdict": verdict, "digests": digests, "frozen": frozen, "drained": drained}
         )
@@ -111,16 +111,15 @@ class QueryHandlers:
 
     async def _plan(self, _request: Request) -> Response:
         """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""
-        decisions = self._controller.decisions
-        if not decisions.has_begun:
+        if not self._controller.has_begun:
             return error_response(
                 HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment"
             )
         healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
         forecast = await self._controller.forecast(healths)
-        plan, changes, seconds = decisions.plan, list[object](), 0.0
+        plan, changes, seconds = self._controller.decisions.plan, list[object](), 0.0
         if forecast is not None:
-            plan, seconds = decisions.plan_for(forecast.decision.members), forecast.seconds
+            plan, seconds = self._controller.plan_for(forecast.decision.members), forecast.seconds
             changes = [to_builtins(change) for change in forecast.decision.changes]
         present, desired = await self._read_file(), self._applier.desired
         if self._applier.status.blocker is Blocker.REJECTED_EDIT:  # gossip-lb never undoes that edit

@@ -22,6 +22,7 @@ from lb.haproxy.sync.status import GRACE
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.replication import DrainReplication
 from lb.operator_drain.store import DrainStore
+from lb.queries.hold_inquiry import Blockers
 from lb.queries.responder import DrainResponder
 from lb.status.outcome import Outcomes
 from lb.status.reporter import StatusReporter, StatusSources
@@ -56,7 +57,6 @@ class ControlPlane:
         config = settings()
         target, applier, balancer, controller, failover, drains, history = core
         sources = StatusSources(
-            drained=lambda: drains.members,
             drifted=lambda: self.drift.drifted,
             failed_balancers=lambda: self._replication.peers(MemberStatus.FAILED),
             failover_blocker=lambda: failover.obstacle,
@@ -66,7 +66,7 @@ class ControlPlane:
             certificates=certificates,
         )
         self.reporter = StatusReporter(agent, controller, applier, target.haproxy.observer, sources)
-        outcomes = Outcomes(agent, controller, applier, target, self.reporter)
+        outcomes = Outcomes(controller, applier, target, self.reporter)
         self._replication: DrainReplication = DrainReplication(agent, drains, controller, outcomes)
         role = f"{config.role_tag}={config.role}"
         self.drift: DriftMonitor = DriftMonitor(
@@ -85,14 +85,16 @@ class ControlPlane:
             {name for name, proxy in running.proxies.items() if proxy.is_in_maintenance} if running else set()
         )
 
+    def _blockers(self) -> Blockers:
+        applier = self._core.applier
+        return Blockers(str(applier.freeze or ""), applier.status.fault(trio.current_time()))
+
     async def run(self) -> None:
         """Serve the control socket and answer other members, until cancelled."""
         agent, core = self._agent, self._core
         if (running := await core.target.running.read_good()) is not None:
             self.drift.note(running)
-        drains = DrainResponder(
-            agent, core.controller.decisions, core.balancer, lambda: str(core.applier.freeze or "")
-        )
+        drains = DrainResponder(agent, core.controller.policy, core.balancer, self._blockers)
         agent.before_finish_leave = drains.finish
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replication.run)

@@ -53,9 +53,9 @@ from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.operator_drain.store import DrainStore, FullError
 from lb.peer_cache import update_peer_cache
+from lb.policy.decision import PlanStep
 from lb.policy.health import Health
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
-from lb.policy.reconciler import PlanStep
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb")

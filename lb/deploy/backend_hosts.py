@@ -13,15 +13,12 @@ from typing import NamedTuple
 
 from gossip.deploy.soak import is_clearly_worse
 from gossip.drain.hold_query import Counters
-from gossip.drain.holds import Hold, Kind, Phase, holds_in
-from gossip.drain.releases import releases_in
+from gossip.drain.holds import Hold, Kind, Phase
 from gossip.drain.turns import Condition, deploy_limit
-from gossip.serf.members import MemberStatus, SerfMember
 from lb.policy.error_rate import MIN_ERRORS, ErrorRates, is_failing
-from lb.policy.holds import covers, release_of
-from lb.policy.observations import fact_of
-from lb.policy.plan import PlanConfig, Server, as_if_undrained, read_registrations
-from lb.policy.reconciler import Reconciler
+from lb.policy.members import MemberState
+from lb.policy.plan import PlanConfig, Server
+from lb.policy.snapshot import PolicySnapshot
 from lb.policy.view import Responses, Servers
 
 ABSENT_TIME = 30.0
@@ -94,7 +91,7 @@ class Snapshot:
     """The members and one reading of the load balancer. `servers` is None if the reading has failed."""
 
     def __init__(
-        self, decisions: Reconciler, servers: Servers | None, error_rates: ErrorRates, now: float
+        self, decisions: PolicySnapshot, servers: Servers | None, error_rates: ErrorRates, now: float
     ) -> None:
         self.decisions = decisions
         self.servers = servers
@@ -107,7 +104,7 @@ class Snapshot:
         if name not in self._backends:
             servers, holds = self._planned[name], self._holds[name]
             names = sorted(servers.keys() | holds.keys())
-            members = filter(None, map(self.decisions.member, names))
+            members = filter(None, map(self.decisions.members.get, names))
             hosts = {m.name: self._host(m, name, servers[m.name], holds[m.name]) for m in members}
             config = self.decisions.config
             setting = config.max_unavailable_by_backend.get(name, config.max_unavailable)
@@ -126,9 +123,9 @@ class Snapshot:
     def _holds(self) -> Mapping[str, Mapping[str, list[Hold]]]:
         """The holds by backend and member. A member that names a release has an entry even without holds."""
         found: dict[str, dict[str, list[Hold]]] = defaultdict(lambda: defaultdict(list))
-        for member in self.decisions.members():
-            if is_present(member):  # its agent withdraws a container that has died
-                for service in releases_in(member.tags):
+        for member in self.decisions.members.values():
+            if member.is_present:  # its agent withdraws a container that has died
+                for service in member.releases:
                     found[service][member.name] = []
             for hold in current_holds(member, self.now):
                 for backend in backends_of(hold, member, self.decisions.config):
@@ -136,22 +133,21 @@ class Snapshot:
         return found
 
     def _host(
-        self, member: SerfMember, backend: str, servers: Sequence[Server], holds: Sequence[Hold]
+        self, member: MemberState, backend: str, servers: Sequence[Server], holds: Sequence[Hold]
     ) -> Host:
-        config = self.decisions.config
         recent = {server: self.error_rates.recent(server.full_name, self.now) for server in servers}
         failed = [target for hold in holds if hold.phase is Phase.FAILED for target in hold.targets]
         # The server of a deploy that has started is expected to be down for a while. That deploy judges it.
         is_judged = not any(hold.is_in_progress and not hold.is_waiting for hold in holds)
         conditions = []
         for server in servers:
-            if covers(failed, server, member.tags, config):
+            if member.covers(failed, server):
                 conditions.append(Condition.OUT)
             elif is_judged:
                 conditions.append(self._condition_of(server, recent[server]))
             else:
                 conditions.append(Condition.HEALTHY)
-        release = release_of(backend, member.tags, config)
+        release = member.release_in(backend)
         if not servers:
             # During a drain, the operator may stop the service or restart the agent.
             is_drained = any(hold.kind is Kind.DRAIN for hold in holds)
@@ -160,26 +156,21 @@ class Snapshot:
         condition = _combined(conditions)
         responses = sum(recent.values(), Responses())
         return Host(
-            member.name, is_present(member), tuple(holds), condition, release, responses, bool(servers)
+            member.name, member.is_present, tuple(holds), condition, release, responses, bool(servers)
         )
 
     def _condition_of(self, server: Server, recent: Responses) -> Condition:
         view = (self.servers or {}).get(server.full_name)
         if view is not None and view.is_down:
             return Condition.OUT
-        is_unresponsive = server.key in self.decisions.silent
-        return Condition.FAILING if is_unresponsive or is_failing(recent) else Condition.HEALTHY
+        has_fault = self.decisions.has_fault(server.key)
+        return Condition.FAILING if has_fault or is_failing(recent) else Condition.HEALTHY
 
 
-def is_present(member: SerfMember) -> bool:
-    """Return whether the agent of `member` is running."""
-    return member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
-
-
-def current_holds(member: SerfMember, now: float) -> list[Hold]:
+def current_holds(member: MemberState, now: float) -> list[Hold]:
     """Return the holds of `member`. If its agent is gone, return what has become of them."""
-    holds = holds_in(member.tags)
-    if is_present(member):
+    holds = list(member.holds)
+    if member.is_present:
         return holds
     if now < member.changed_at + ABSENT_TIME:
         return [hold for hold in holds if hold.phase is not Phase.WAITING]
@@ -188,10 +179,9 @@ def current_holds(member: SerfMember, now: float) -> list[Hold]:
     return []
 
 
-def backends_of(hold: Hold, member: SerfMember, config: PlanConfig) -> set[str]:
+def backends_of(hold: Hold, member: MemberState, config: PlanConfig) -> set[str]:
     """Return the backends in which `hold` covers a server."""
-    registrations, _ = read_registrations(as_if_undrained(fact_of(member)), config)
-    covered = {each.backend for each in registrations if covers(hold.targets, each, member.tags, config)}
+    covered = {each.backend for each in member.registrations if member.covers(hold.targets, each)}
     # A service has no server while its containers are being replaced.
     return covered | {target.service for target in hold.targets if target.service in config.backends}
 

@@ -7,9 +7,9 @@ reached its command. No rule compares the clocks of two hosts.
 
 from collections.abc import Collection, Iterable, Iterator
 
-from gossip.drain.holds import Hold, Kind, Phase, holds_in
-from gossip.serf.members import SerfMember
-from lb.deploy.backend_hosts import ABSENT_TIME, backends_of, current_holds, is_present
+from gossip.drain.holds import Hold, Kind, Phase
+from lb.deploy.backend_hosts import ABSENT_TIME, backends_of, current_holds
+from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig
 
 
@@ -50,7 +50,7 @@ class SeenDeploys:
         """Return the deploy with this ID on `member`, if it has been seen."""
         return self._by_member.get(member, {}).get(hold_id)
 
-    def observe_all(self, members: Iterable[SerfMember], config: PlanConfig, now: float) -> None:
+    def observe_all(self, members: Iterable[MemberState], config: PlanConfig, now: float) -> None:
         """Take the whole member list. This also notices the deploys whose agents have been gone too long."""
         forgotten = set(self._by_member)
         for member in members:
@@ -59,17 +59,17 @@ class SeenDeploys:
         for name in forgotten:
             del self._by_member[name]
 
-    def observe(self, member: SerfMember, config: PlanConfig, now: float) -> None:
+    def observe(self, member: MemberState, config: PlanConfig, now: float) -> None:
         """Take the current holds of one member."""
         known = self._by_member.pop(member.name, {})
-        holds = {hold.id: hold for hold in holds_in(member.tags) if hold.kind is Kind.DEPLOY}
+        holds = {hold.id: hold for hold in member.holds if hold.kind is Kind.DEPLOY}
         if not holds:
             return
         holds |= {hold.id: hold for hold in current_holds(member, now) if hold.id in holds}
         deploys = self._by_member[member.name] = {}
         for hold in holds.values():
             deploy = deploys[hold.id] = known.get(hold.id) or SeenDeploy(member.name, hold, now)
-            deploy.is_present = is_present(member)
+            deploy.is_present = member.is_present
             has_just_failed = deploy.hold.is_in_progress and hold.phase is Phase.FAILED
             if deploy.hold != hold or not deploy.backends:
                 deploy.hold, deploy.backends = hold, backends_of(hold, member, config)

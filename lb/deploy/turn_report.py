@@ -17,7 +17,7 @@ from collections.abc import Iterable, Sequence
 from gossip.drain.hold_query import HoldRequest, Report, Verdict
 from gossip.drain.holds import Phase
 from gossip.drain.turns import Condition, Deploy, Turn, turn
-from lb.deploy.backend_hosts import Backend, Host, Snapshot, is_present
+from lb.deploy.backend_hosts import Backend, Host, Snapshot
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 
 APPEAR_TIME = 5.0
@@ -100,8 +100,8 @@ def _failure_since_start(
     for other in seen:
         is_failed = other.was_found_failed and other.hold.phase is Phase.FAILED
         if is_failed and other.hold.id not in request.known_failures and seen.is_cancelled_by(deploy, other):
-            member = snapshot.decisions.member(other.member)
-            if member is not None and is_present(member):
+            member = snapshot.decisions.members.get(other.member)
+            if member is not None and member.is_present:
                 return other
     return None
 

@@ -10,11 +10,11 @@ first of these rules that applies decides:
 5. `Verdict.ONLY` if a server stays in rotation because nothing could replace it, and otherwise `Verdict.YES`.
 """
 
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
 from gossip.drain.hold_query import Report, Verdict
 from lb.policy.plan import Server
-from lb.policy.reconciler import Reconciler
+from lb.policy.snapshot import PolicySnapshot
 from lb.policy.view import Servers, ServerView, Traffic
 
 IDLE_POLLS = 3
@@ -29,18 +29,20 @@ class DrainProgress:
     Attributes:
         idle_polls: how many polls in a row have found no request, up to `IDLE_POLLS`.
         has_sticky_clients: whether a drained server has sent more responses than it had requests.
+        is_alone: whether the last report is `Verdict.NEEDED` because no other server is healthy.
     """
 
     def __init__(self) -> None:
         self.idle_polls = 0
         self.has_sticky_clients = False
+        self.is_alone = False
         self._expected_responses: int | None = None  # the count once the requests in flight have finished
 
     def report(
         self,
         servers: Iterable[Server],
         views: Servers,
-        decisions: Reconciler,
+        decisions: PolicySnapshot,
         replaceable_in: Container[str],
         *,
         forbids_traffic: bool = False,
@@ -50,7 +52,7 @@ class DrainProgress:
         Args:
             servers: the servers to drain.
             views: the poll.
-            decisions: the policy.
+            decisions: the policy's latest decision.
             replaceable_in: the backends that have another server, or will soon have one, healthy or not.
             forbids_traffic: whether the servers may not even stay in rotation as last servers.
         """
@@ -58,12 +60,15 @@ class DrainProgress:
         serving = [server for server, view in found.items() if view.is_usable]
         drained = [view for view in found.values() if not view.is_usable]
         idle_polls, self.idle_polls = self.idle_polls, 0
+        self.is_alone = False
         if not _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic):
             self.has_sticky_clients, self._expected_responses = False, None
             return Report(Verdict.PENDING, NOT_DRAINED, requests=_requests(found.values()))
         if needed := [server for server in serving if server.backend in replaceable_in]:
             self._expected_responses = None
-            return Report(Verdict.NEEDED, _why_needed(needed, views, decisions))
+            self.is_alone = decisions.min_servers <= 1 or not _has_usable_peer(needed, views)
+            reason = f"no other server of {needed[0].backend} is healthy" if self.is_alone else TOO_FEW
+            return Report(Verdict.NEEDED, reason)
         self._note_responses(drained)
         if self.has_sticky_clients and any(map(_is_open_to_sessions, drained)):
             reason = "clients with a sticky session still reach it"
@@ -83,7 +88,7 @@ class DrainProgress:
 
 
 def _has_taken_effect(
-    found: Mapping[Server, ServerView], decisions: Reconciler, *, forbids_traffic: bool
+    found: Mapping[Server, ServerView], decisions: PolicySnapshot, *, forbids_traffic: bool
 ) -> bool:
     """Return whether the load balancer uses no server in `found` that the policy should take out."""
     if forbids_traffic:
@@ -108,9 +113,9 @@ def _noun(views: Iterable[ServerView]) -> str:
     return "request or WebSocket" if any(view.has_upgrades for view in busy) else "request"
 
 
-def _why_needed(needed: Collection[Server], views: Servers, decisions: Reconciler) -> str:
-    backend, names = next(iter(needed)).backend, {server.full_name for server in needed}
-    others = (view for name, view in views.items() if name.backend == backend and name not in names)
-    if decisions.min_servers > 1 and any(view.is_usable for view in others):
-        return TOO_FEW
-    return f"no other server of {backend} is healthy"
+def _has_usable_peer(needed: Sequence[Server], views: Servers) -> bool:
+    """Return whether the backend of the first `needed` server has a usable server that is not `needed`."""
+    backend, names = needed[0].backend, {server.full_name for server in needed}
+    return any(
+        view.is_usable for name, view in views.items() if name.backend == backend and name not in names
+    )

@@ -13,9 +13,9 @@ from collections.abc import Collection, Iterable
 
 from gossip.drain.hold_query import Report, Verdict
 from gossip.drain.protocol import ALONE, CUT, DRAINED, LAST, NOT_MINE, REASON_SEPARATOR, SERVING, names_of
-from lb.drain.drain_progress import NOT_DRAINED, TOO_FEW, DrainProgress
+from lb.drain.drain_progress import NOT_DRAINED, DrainProgress
 from lb.policy.plan import Server
-from lb.policy.reconciler import Reconciler
+from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import Servers
 
 SUCCESSOR_TIME = 1.0
@@ -50,7 +50,7 @@ class Leave:
         self.progress = DrainProgress()
         self._report = Report(Verdict.PENDING, NOT_DRAINED) if servers else Report(Verdict.NOT_MINE)
 
-    def observe(self, views: Servers, decisions: Reconciler) -> None:
+    def observe(self, views: Servers, decisions: PolicySnapshot) -> None:
         """Take one poll of the load balancer."""
         if self.servers:
             self._report = self.progress.report(self.servers, views, decisions, self.replaceable_in)
@@ -68,8 +68,7 @@ class Leave:
         report = self._report
         if not self.is_deploy or report.verdict not in (Verdict.PENDING, Verdict.NEEDED):
             return _RESPONSES.get(report.verdict, CUT + b" %d" % report.requests)
-        is_alone = report.verdict is Verdict.NEEDED and report.reason != TOO_FEW
-        reason = blocker.encode() or (ALONE if is_alone else report.reason.encode())
+        reason = blocker.encode() or (ALONE if self.progress.is_alone else report.reason.encode())
         return SERVING + REASON_SEPARATOR + reason[:MAX_REASON]
 
 
@@ -94,15 +93,15 @@ class Departures:
         leave.replaceable_in = frozenset(b for b in backends if self._expects_other(b, leave, servers, now))
         return leave
 
-    def release(self, leave: Leave, decisions: Reconciler, now: float) -> None:
+    def release(self, leave: Leave, policy: Policy, now: float) -> None:
         """Record that the member has its response, and may stop its servers."""
         backends = {server.backend for server in leave.servers}
         if not leave.is_deploy:  # it may leave before its servers were added, and return as soon as any other
-            backends.update(decisions.services_of(leave.name) or ())
+            backends.update(policy.snapshot.backends_of(leave.name))
         for backend in backends:
             others = [each for each in self._left.get(backend, {}).items() if each[0] != leave.name]
             self._left[backend] = dict((*others[-1:], (leave.name, now)))
-        decisions.note_release(leave.name, backends, math.inf if leave.is_deploy else now + RELEASE_TIME)
+        policy.note_release(leave.name, backends, math.inf if leave.is_deploy else now + RELEASE_TIME)
 
     def _expects_other(self, backend: str, leave: Leave, servers: Collection[Server], now: float) -> bool:
         """Return whether `backend` has a server of another member, or is about to have one."""

@@ -6,8 +6,8 @@ from enum import StrEnum
 from msgspec import Struct
 
 from lb.policy.health import Health
-from lb.policy.plan import Registration, ServerKey
-from lb.policy.rules import DrainReason
+from lb.policy.plan import Plan, Registration, ServerKey
+from lb.policy.rotation import Cause
 
 
 class Reason(StrEnum):
@@ -51,9 +51,17 @@ class Decision(Struct, frozen=True):
 
     members: tuple[Registration, ...]
     changes: tuple[Change, ...]  # empty if only `draining` has changed
-    draining: Mapping[ServerKey, DrainReason]  # servers of `members` that get no new requests, and why
+    draining: Mapping[ServerKey, Cause]  # servers of `members` that get no new requests, and why
     settled_in: float  # seconds from the oldest of the changes to this decision
     accounts: tuple[ChangeDetails, ...] = ()  # one for each of `changes`
+
+
+class PlanStep(Struct, frozen=True):
+    """A decision, and the plans before and after it."""
+
+    decision: Decision
+    before: Plan
+    after: Plan
 
 
 class PolicyPhase(StrEnum):

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from lb.policy.health import Health, HealthByServer
 from lb.policy.plan import ServerKey
+from lb.policy.rotation import Cause, ReportedCauses
 
 ISOLATION_PROBES = 4
 """The number of probe intervals without a message after which this node counts as isolated.
@@ -26,8 +27,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     successors: Mapping[tuple[str, str], str] = {}
     healths: HealthByServer = {}  # health check results
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
-    drained: Mapping[str, int] = {}  # member -> when an operator drained it
-    silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
+    reported: ReportedCauses = ReportedCauses()
     static_servers: Mapping[str, int] = {}  # backend -> the operator's own servers that could take requests
 
     def is_displaced(self, member: str, host: str) -> bool:
@@ -40,8 +40,10 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
 
     def health(self, server: ServerKey) -> Health:
         """Return the health of `server`. An unresponsive server is DOWN even if its health check passes."""
-        reported = self.healths.get(server, Health.UNKNOWN)
-        return Health.DOWN if server in self.silent and not reported.is_down else reported
+        checked = self.healths.get(server, Health.UNKNOWN)
+        if not checked.is_down and self.reported.applies(Cause.UNRESPONSIVE, server):
+            return Health.DOWN
+        return checked
 
     def is_isolated(self, now: float) -> bool:
         """Return whether no trusted member has been heard from for `ISOLATION_PROBES` probe intervals."""

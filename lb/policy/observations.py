@@ -26,6 +26,7 @@ from gossip.swim.effects import NameConflict
 from gossip.swim.evidence import Evidence
 from gossip.wire.messages import Alive
 from lb.policy.holds import holds_by_server
+from lb.policy.members import MemberState, read_member
 from lb.policy.plan import (
     MemberFact,
     PlanConfig,
@@ -38,7 +39,7 @@ from lb.policy.tracked_server import MemberObservation
 
 MAX_REPORTERS = 5
 """The maximum number of members that are recorded as having reported a failure."""
-_MEMBER_EVENTS = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft)
+MEMBER_EVENTS = (MemberJoined, MemberUpdated, MemberLeaving, MemberLeft, MemberFailed)
 _SUSPICION_EVENTS = (MemberSuspected, SuspicionRefuted)
 
 
@@ -52,33 +53,41 @@ class MemberReader:
         self._config = config
         self._report = report
         # What each member's last announcement says. Every member is read again at each resync.
-        self._known: dict[str, tuple[Alive, MemberObservation, list[Rejection]]] = {}
+        self._known: dict[str, tuple[Alive, MemberState, MemberObservation]] = {}
 
     def observe(self, member: SerfMember) -> MemberObservation:
         """Return the status and the registrations of `member`."""
-        known = self._known.get(member.name)
-        if known is None or known[0] is not member.alive:
-            known = self._known[member.name] = (member.alive, *self._read_tags(fact_of(member)))
-        _, observation, rejections = known
-        for rejection in rejections:
+        _, state, observation = self._parsed(member)
+        for rejection in state.rejections:
             self._report(rejection)
         return replace(observation, status=member.status)
 
-    def _read_tags(self, fact: MemberFact) -> tuple[MemberObservation, list[Rejection]]:
+    def state_of(self, member: SerfMember) -> MemberState:
+        """Return `member` as the snapshot shows it."""
+        _, state, _ = self._parsed(member)
+        if (state.status, state.changed_at) == (member.status, member.changed_at):
+            return state
+        return replace(state, status=member.status, changed_at=member.changed_at)
+
+    def _parsed(self, member: SerfMember) -> tuple[Alive, MemberState, MemberObservation]:
+        alive, known = member.alive, self._known.get(member.name)
+        if known is None or known[0] is not alive:
+            fact = fact_of(member)
+            state = read_member(fact, member.changed_at, self._config)
+            known = self._known[member.name] = (alive, state, self._observation(fact, state))
+        return known
+
+    def _observation(self, fact: MemberFact, state: MemberState) -> MemberObservation:
         undrained = as_if_undrained(fact)
-        registrations, rejections = read_registrations(undrained, self._config)
-        active = registrations if undrained == fact else read_registrations(fact, self._config)[0]
-        drained_backends = frozenset(r.backend for r in registrations) - {r.backend for r in active}
-        addresses = service_addresses(undrained, self._config)
-        observation = MemberObservation(
+        active = state.registrations if undrained == fact else read_registrations(fact, self._config)[0]
+        return MemberObservation(
             fact.name,
             fact.status,
-            tuple(registrations),
-            drained_backends=drained_backends,
-            service_addresses=addresses,
-            holds=holds_by_server(undrained, registrations, self._config),
+            state.registrations,
+            drained_backends=frozenset(r.backend for r in state.registrations) - {r.backend for r in active},
+            service_addresses=service_addresses(undrained, self._config),
+            holds=holds_by_server(state),
         )
-        return observation, rejections
 
     def read(
         self, effects: Sequence[Effect], is_member: Callable[[str], bool]
@@ -92,7 +101,7 @@ class MemberReader:
         for effect in effects:
             if isinstance(effect, MemberFailed):
                 observations.append(replace(self.observe(effect.member), said_by=_reporters(effect.evidence)))
-            elif isinstance(effect, _MEMBER_EVENTS):
+            elif isinstance(effect, MEMBER_EVENTS):
                 observations.append(self.observe(effect.member))
             elif isinstance(effect, MemberReaped):
                 observations.append(MemberObservation(effect.member.name, MemberStatus.LEFT))
@@ -119,7 +128,7 @@ def events_to_keep(effects: Iterable[Effect]) -> list[Effect]:
     """
     events: list[Effect] = []
     for effect in effects:
-        if isinstance(effect, (*_MEMBER_EVENTS, MemberFailed)):
+        if isinstance(effect, MEMBER_EVENTS):
             events.append(replace(effect, member=copy(effect.member)))
         elif isinstance(effect, (*_SUSPICION_EVENTS, MemberReaped, PushPullReceived, NameConflict)):
             events.append(effect)

@@ -9,6 +9,7 @@ Rejections and replaced names are returned as data, so that the caller can log e
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Set
+from enum import IntEnum
 from functools import cached_property
 from hashlib import sha256
 from itertools import chain, groupby
@@ -42,10 +43,7 @@ from lb.policy.validation import (
 from lb.policy.view import ServerName
 
 MAX_BACKENDS = 64
-NO_BACKEND = "this balancer has no such backend"
-NOT_CONFIGURED = "backend is not configured"
 INVALID_WEIGHT = f"its weight is neither a number in 0..{MAX_WEIGHT} nor a share such as 5%"
-"""The reason of a `Rejection` that rejects only a weight. The server stays in the plan."""
 
 
 class PlanConfig(Struct, frozen=True, kw_only=True):
@@ -141,12 +139,21 @@ class Registration(Struct, frozen=True, order=True, gc=False, cache_hash=True):
         return self.host, self.port
 
 
+class RejectionKind(IntEnum):
+    """What a `Rejection` rejects."""
+
+    SERVER = 0  # the server is invalid, or does not fit into its backend
+    UNKNOWN_BACKEND = 1  # another load balancer may have that backend
+    WEIGHT = 2  # only the weight is ignored, and the server stays in the plan
+
+
 class Rejection(Struct, frozen=True, order=True):
     """The reason why a member, or one of its services, was not accepted as a server."""
 
     member: str
     reason: str  # contains no text from the member, so it is safe to print
     service: str = ""  # the service's backend name, or "?" if that name is unsafe
+    kind: RejectionKind = RejectionKind.SERVER
 
     def __str__(self) -> str:
         """Return the reason, prefixed with the service if only that service was rejected."""
@@ -306,7 +313,7 @@ def _read_service(
 ) -> Iterator[Registration | Rejection]:
     shown = backend if is_safe_name(backend) else "?"
     if backend not in config.backends:
-        yield Rejection(fact.name, NO_BACKEND, shown)
+        yield Rejection(fact.name, "this balancer has no such backend", shown, RejectionKind.UNKNOWN_BACKEND)
         return
     tokens = fact.tags[tag].split(" ")
     weights = advertised_weights(fact.tags, backend, tokens)
@@ -338,7 +345,7 @@ def _read_single(fact: MemberFact, config: PlanConfig) -> Registration | Rejecti
         return Rejection(fact.name, endpoint)
     backend = _tag(fact.tags, config.backend_tag, config.backends[0])
     if backend not in config.backends:
-        return Rejection(fact.name, NOT_CONFIGURED)
+        return Rejection(fact.name, "backend is not configured", kind=RejectionKind.UNKNOWN_BACKEND)
     token = str(port)
     weight = advertised_weights(fact.tags, backend, [token]).get(token) or _read_member_weight(fact, config)
     if isinstance(weight, str):
@@ -429,7 +436,9 @@ class Planner:
         preferred = {each: known.get(each) or _preferred_server(each) for each in registrations}
         servers, rejections = _make_servers(preferred, self.config)
         rejections += {
-            Rejection(r.member, INVALID_WEIGHT, name) for r in registrations if r.has_invalid_weight
+            Rejection(r.member, INVALID_WEIGHT, name, RejectionKind.WEIGHT)
+            for r in registrations
+            if r.has_invalid_weight
         }
         mapped = [MappedName(s.member, s.name) for s in servers if s.name.partition(":")[0] != s.member]
         return _BackendPlan(registrations, preferred, Backend(name, servers), rejections, mapped)

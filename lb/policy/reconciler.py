@@ -7,7 +7,7 @@
 3. `plan` turns those servers into named server lines.
 
 `lb.controller` applies the plans to a real load balancer. `lb.sim.balancer` runs the same class on virtual
-time.
+time. All other code reads `Reconciler.snapshot`.
 """
 
 import math
@@ -18,19 +18,18 @@ from functools import partial
 from msgspec import Struct
 
 from gossip.drain.holds import Kind
-from gossip.serf.effects import Effect
+from gossip.serf.effects import Effect, MemberJoined, MemberReaped, MemberUpdated
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
-from lb.policy.decision import Decision, Note, PolicyPhase, PolicyState, Topic
+from lb.policy.decision import Decision, Note, PlanStep, PolicyPhase, PolicyState
 from lb.policy.dry_run import Forecast, forecast
 from lb.policy.health import HealthByServer
 from lb.policy.holds import HeldServers
 from lb.policy.inputs import PolicyInputs
-from lb.policy.observations import MemberReader, fact_of
+from lb.policy.members import MemberState
+from lb.policy.observations import MEMBER_EVENTS, MemberReader
 from lb.policy.plan import (
-    NO_BACKEND,
-    NOT_CONFIGURED,
     MappedName,
     Plan,
     PlanConfig,
@@ -39,11 +38,10 @@ from lb.policy.plan import (
     Registration,
     Rejection,
     ServerKey,
-    as_if_undrained,
-    read_registrations,
 )
-from lb.policy.rules import DrainReason
+from lb.policy.rotation import Cause, Exclusion, ReportedCauses, Subject
 from lb.policy.server_set import ServerSet
+from lb.policy.snapshot import PolicySnapshot
 from lb.policy.view import Servers
 
 RESYNC_INTERVAL = 30.0
@@ -52,14 +50,6 @@ RECENT_FAILURE_TIME = 300.0
 """Seconds for which a failed member counts towards `PolicyInputs.is_minority`."""
 UNSEEN_HOLD_TIME = 60.0
 """Seconds after the start for which a held server stays disabled unless gossip mentions its member."""
-
-
-class PlanStep(Struct, frozen=True):
-    """A decision, and the plans before and after it."""
-
-    decision: Decision
-    before: Plan
-    after: Plan
 
 
 class Evaluation(Struct, frozen=True):
@@ -71,6 +61,8 @@ class Evaluation(Struct, frozen=True):
     state: PolicyState
     notes: tuple[Note, ...]
     kept: tuple[str, ...]
+    causes: Mapping[ServerKey, Sequence[Exclusion]]
+    members: dict[str, MemberState] | None  # None unless all members were read again
 
 
 class PendingDecision(Struct, frozen=True):
@@ -85,8 +77,8 @@ class Reconciler:
 
     Call `observe` with every batch of the node's effects, starting with the first batch. Call `begin` once
     the node is running. From then on, call `handle_timeout` whenever `observe` returns True, and at
-    `next_deadline`. `now` is the time on the node's monotonic clock. The caller may set `drained` and
-    `silent` at any time.
+    `next_deadline`. `now` is the time on the node's monotonic clock. The caller may call `exclude` at any
+    time.
 
     `handle_timeout` consists of `prepare`, `PendingDecision.evaluate` and `commit`. A caller that takes these
     steps itself may evaluate in another thread. It must then call neither `observe` nor `rehearsal` before
@@ -96,22 +88,25 @@ class Reconciler:
     __slots__ = (
         "_began",
         "_candidate",
+        "_causes",
+        "_members",
         "_node",
         "_planner",
         "_reader",
         "_registrations",
         "_report",
+        "_reported",
         "_resync_at",
         "_servers",
+        "_snapshot",
         "_static_servers",
-        "drained",
         "draining",
         "full",
         "kept",
         "last_servers",
         "notes",
+        "on_member",
         "plan",
-        "silent",
         "state",
     )
 
@@ -131,15 +126,45 @@ class Reconciler:
         self._began = self._resync_at = math.inf
         self._static_servers: Mapping[str, int] = {}
         self._registrations: tuple[Registration, ...] = ()
-        self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
-        self.silent: frozenset[ServerKey] = frozenset()  # servers that have requests and respond to none
+        self._members: dict[str, MemberState] = {}
+        self._reported = ReportedCauses()
+        self._causes: Mapping[ServerKey, Sequence[Exclusion]] = {}
+        self._snapshot: PolicySnapshot | None = None  # every change resets it
+        self.on_member: list[Callable[[MemberState, float], None]] = []  # see `lb.policy.snapshot.Policy`
         self.plan: Plan = self._planner.plan(()).plan
         self.state = PolicyState(PolicyPhase.EMPTY)  # as of the last `handle_timeout`
         self.notes: tuple[Note, ...] = ()  # notes about individual members, as of the same time
-        self.draining: Mapping[ServerKey, DrainReason] = {}  # the servers that get no new requests, and why
+        self.draining: Mapping[ServerKey, Cause] = {}  # the servers that get no new requests, and why
         self.last_servers: frozenset[ServerKey] = frozenset()  # in rotation only because they are needed
         self.kept: tuple[str, ...] = ()  # the members whose servers are left unchanged in spite of gossip
         self.full: Mapping[str, int] = {}  # full backend -> the number of new servers that wait for a slot
+
+    @property
+    def snapshot(self) -> PolicySnapshot:
+        """The current state, as a value that later changes do not affect."""
+        if self._snapshot is None:
+            self._snapshot = PolicySnapshot(
+                config=self._planner.config,
+                min_servers=self._servers.min_servers,
+                members=self._members.copy(),
+                reported=self._reported,
+                plan=self.plan,
+                state=self.state,
+                notes=self.notes,
+                causes=self._causes,
+                draining=self.draining,
+                last_servers=self.last_servers,
+            )
+        return self._snapshot
+
+    def exclude(self, cause: Cause, subjects: Iterable[tuple[Subject, int | None]]) -> bool:
+        """Apply `cause` to exactly these members or servers, and return whether that is a change.
+
+        Each subject comes with the time at which its cause began, in milliseconds since 1970, or with None.
+        """
+        before, self._reported = self._reported, self._reported.replacing(cause, subjects)
+        self._snapshot = None
+        return self._reported != before
 
     def start_from(self, registrations: Iterable[Registration], now: float) -> None:
         """Start with the servers of the previous run, before gossip has reported anything."""
@@ -152,7 +177,14 @@ class Reconciler:
         """Start following the members of `node`."""
         self._node, self._began = node, now
         self._resync_at = now + RESYNC_INTERVAL
-        self._servers.observe(self._reader.observe_all(node.members()), now)
+        self._members = self._read_all(node.members(), self._reader, now)
+        self._snapshot = None
+
+    def _read_all(
+        self, members: Sequence[SerfMember], reader: MemberReader, now: float
+    ) -> dict[str, MemberState]:
+        self._servers.observe(reader.observe_all(members), now)
+        return {member.name: reader.state_of(member) for member in members}
 
     def replanned(self, config: PlanConfig) -> Plan:
         """Return the plan that the current servers would have with `config`. Any thread may call this."""
@@ -169,6 +201,7 @@ class Reconciler:
         self.plan = self.replanned(config)
         self._reader = MemberReader(config, self._report)
         self._resync_at = -math.inf
+        self._snapshot = None
 
     def rehearsal(self, healths: HealthByServer, now: float) -> Callable[[], Forecast | None]:
         """Return a function that predicts the next change (a dry run). It can be called from any thread."""
@@ -179,22 +212,9 @@ class Reconciler:
         return self._planner.plan(members).plan
 
     @property
-    def reserved_names(self) -> frozenset[str]:
-        """The server names that members cannot have, because the template uses them."""
-        return self.config.reserved_names
-
-    @property
     def config(self) -> PlanConfig:
         """The current settings."""
         return self._planner.config
-
-    def members(self) -> Sequence[SerfMember]:
-        """Return all members. There are none before `begin`."""
-        return self._node.members() if self._node is not None else ()
-
-    def member(self, name: str) -> SerfMember | None:
-        """Return the member `name`, if it is known."""
-        return self._node.member(name) if self._node is not None else None
 
     @property
     def has_holds(self) -> bool:
@@ -219,11 +239,6 @@ class Reconciler:
         )
 
     @property
-    def min_servers(self) -> int:
-        """The number of servers that each backend keeps in rotation."""
-        return self._servers.min_servers
-
-    @property
     def has_begun(self) -> bool:
         """Whether `begin` has been called."""
         return self._node is not None
@@ -234,6 +249,15 @@ class Reconciler:
         for effect in effects:
             if isinstance(effect, NameConflict):
                 self._servers.note_name_conflict(effect.name, now)
+            elif isinstance(effect, MemberReaped):
+                self._members.pop(effect.member.name, None)
+                self._snapshot = None
+            elif isinstance(effect, MEMBER_EVENTS):
+                member = self._members[effect.member.name] = self._reader.state_of(effect.member)
+                self._snapshot = None
+                if isinstance(effect, MemberJoined | MemberUpdated):
+                    for listener in self.on_member:
+                        listener(member, now)
         if observations:
             self._servers.observe(observations, now)
         return is_relevant
@@ -266,7 +290,8 @@ class Reconciler:
         inputs = self._inputs(healths, now, answering)
         workload, members = self._servers.workload(inputs), None
         if now >= self._resync_at:
-            members, self._resync_at = self.members(), now + RESYNC_INTERVAL
+            assert self._node is not None, "begin() has not been called"
+            members, self._resync_at = self._node.members(), now + RESYNC_INTERVAL
             workload += len(members) + len(self._registrations)
         return PendingDecision(
             partial(self._evaluate, inputs, now, members, self._reader, self._planner), workload
@@ -281,12 +306,18 @@ class Reconciler:
         planner: Planner,
     ) -> Evaluation:
         servers = self._servers
-        if members is not None:
-            servers.observe(reader.observe_all(members), now)
+        states = None if members is None else self._read_all(members, reader, now)
         decision = servers.handle_timeout(inputs, now)
         planned = None if decision is None else planner.plan(decision.members)
         return Evaluation(
-            decision, planned, planner, servers.state(inputs, now), servers.notes(inputs, now), servers.kept
+            decision,
+            planned,
+            planner,
+            servers.state(inputs, now),
+            servers.notes(inputs, now),
+            servers.kept,
+            servers.causes(inputs),
+            states,
         )
 
     def commit(self, evaluation: Evaluation) -> PlanStep | None:
@@ -294,6 +325,9 @@ class Reconciler:
         servers, decision, planned = self._servers, evaluation.decision, evaluation.planned
         self.state, self.notes, self.kept = evaluation.state, evaluation.notes, evaluation.kept
         self.draining, self.last_servers, self.full = servers.draining, servers.last_servers, servers.full
+        self._causes, self._snapshot = evaluation.causes, None
+        if evaluation.members is not None:
+            self._members = evaluation.members
         if decision is None:
             return None
         if planned is None or evaluation.planner is not self._planner:  # `reconfigure` was called meanwhile
@@ -310,34 +344,6 @@ class Reconciler:
         """Return whether the next `handle_timeout` depends on health check results."""
         return self._servers.needs_health(self._inputs({}, now))
 
-    def refused(self) -> Mapping[str, str]:
-        """Return the live members that advertise a server that was not accepted, each with the reason."""
-        facts = [fact_of(member) for member in self.members() if member.status is MemberStatus.ALIVE]
-        refused = {
-            fact.name: "; ".join(map(str, rejections))
-            for fact in facts
-            if (rejections := read_registrations(fact, self.config)[1])
-        }
-        texts = {Topic.NO_ROOM: "its backend is full", Topic.DISPUTED: "its address is in use by"}
-        return refused | {
-            note.member: f"{texts[note.topic]} {note.detail}".strip()
-            for note in self.notes
-            if note.topic in texts
-        }
-
-    def services_of(self, name: str) -> frozenset[str] | None:
-        """Return the backends in which member `name` advertises servers, including drained servers.
-
-        Returns None if the member is unknown, or if it advertises an invalid server. A server for a backend
-        that this load balancer does not have is ignored.
-        """
-        if (member := self.member(name)) is None:
-            return None
-        registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), self.config)
-        if any(rejection.reason not in (NO_BACKEND, NOT_CONFIGURED) for rejection in rejections):
-            return None
-        return frozenset(registration.backend for registration in registrations)
-
     @property
     def moves(self) -> tuple[Registration, ...]:
         """Registrations with a new address. Each server moves once its new address accepts connections."""
@@ -352,7 +358,7 @@ class Reconciler:
             self._report(rejection)
         for mapped in planned.mapped:
             self._report(mapped)
-        self.plan = planned.plan
+        self.plan, self._snapshot = planned.plan, None
 
     def _inputs(
         self, healths: HealthByServer, now: float, answering: Collection[tuple[str, int]] = ()
@@ -378,8 +384,7 @@ class Reconciler:
             successors=_successors(gone, members, suspects),
             healths=healths,
             answering=frozenset(answering),
-            drained=self.drained,
-            silent=self.silent,
+            reported=self._reported,
             static_servers=self._static_servers,
         )
 

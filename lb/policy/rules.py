@@ -11,6 +11,8 @@
 | The member has failed, or was never seen. | It is left to the health check until the failure is confirmed. |
 | The member is gone, and another server has the address. | It is removed at once. |
 
+`lb.policy.rotation` lists the causes of a drain, and their precedence.
+
 To *release* a server is to tell its leaving member that the server may stop. A server whose address was taken
 over is removed at once because a different application may respond there.
 
@@ -34,7 +36,7 @@ The functions here do no I/O and change nothing. `lb.policy.server_set` combines
 
 import math
 from collections.abc import Collection, Iterable, Mapping
-from enum import Enum, IntEnum, StrEnum
+from enum import IntEnum, StrEnum
 from itertools import islice
 from typing import NamedTuple
 
@@ -42,6 +44,7 @@ from gossip.serf.members import MemberStatus
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import ServerKey
+from lb.policy.rotation import Cause, Urgency, exclusions_of
 from lb.policy.tracked_server import TrackedServer
 
 CONFIRMATION_TIME = {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}
@@ -78,19 +81,6 @@ class WaitReason(StrEnum):
     MOVING = "moving"  # the server's new address does not accept connections yet
 
 
-class DrainReason(Enum):
-    """Why a server should get no new requests. The values are shown to operators."""
-
-    DRAINED = "drained by an operator"
-    LEAVING = "its member is leaving"
-    GONE = "its member has left"
-    SILENT = "it does not respond to requests"
-
-
-DRAIN_URGENCY = {DrainReason.DRAINED: 0, DrainReason.LEAVING: 1, DrainReason.GONE: 2, DrainReason.SILENT: 3}
-"""How urgent each reason for a drain is. The server with the least urgent reason stays in rotation."""
-
-
 class Risk(IntEnum):
     """How likely requests are to fail on a server that stays in rotation. A lower value is safer."""
 
@@ -123,8 +113,8 @@ class LastServerRank(NamedTuple):
     """How likely requests are to fail on the server."""
     is_futile_handover: bool
     """Whether the server is drained and about to stop. Moving the traffic to it would gain nothing."""
-    drain_urgency: int
-    """The `DRAIN_URGENCY` of the reason to drain the server."""
+    drain_urgency: Urgency
+    """The urgency of the first cause to drain the server."""
     outlived_agent_since: float
     """When the member left, if the server has kept running since then. Otherwise infinity.
 
@@ -136,15 +126,10 @@ class LastServerRank(NamedTuple):
     """The final tie-breaker, so that all load balancers choose the same server."""
 
 
-def drain_reason(server: TrackedServer, inputs: PolicyInputs) -> DrainReason | None:
-    """Return why `server` should get no new requests, or None if it should be in rotation."""
-    if server.key in inputs.silent:
-        return DrainReason.SILENT
-    if server.is_gone:
-        return DrainReason.GONE
-    if server.status is MemberStatus.LEAVING:
-        return DrainReason.LEAVING
-    return DrainReason.DRAINED if server.member in inputs.drained else None
+def drain_reason(server: TrackedServer, inputs: PolicyInputs) -> Cause | None:
+    """Return the most urgent cause to drain `server`, or None if it should be in rotation."""
+    exclusions = exclusions_of(server, inputs.reported)
+    return exclusions[0].cause if exclusions else None
 
 
 def is_serving(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
@@ -186,7 +171,7 @@ def count_serving(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: f
 
 def keep_last(
     servers: Collection[TrackedServer], inputs: PolicyInputs, shortfall: int, now: float
-) -> tuple[Mapping[ServerKey, DrainReason], frozenset[ServerKey]]:
+) -> tuple[Mapping[ServerKey, Cause], frozenset[ServerKey]]:
     """Decide which servers of one backend are drained, and which stay in rotation as its last servers.
 
     Args:
@@ -229,17 +214,19 @@ def _has_unchecked_server(servers: Iterable[TrackedServer], inputs: PolicyInputs
     return any(inputs.healths.get(server.key) is Health.UNKNOWN for server in wanted)
 
 
-def _may_stop(server: TrackedServer, reason: DrainReason, now: float) -> bool:
+def _may_stop(server: TrackedServer, reason: Cause, now: float) -> bool:
     """Return whether `server` may stop at any moment: its member has just left, or it was released."""
-    return now < (server.changed_at + STOP_TIME if reason is DrainReason.GONE else server.released_until)
+    if reason.urgency is Urgency.GONE:
+        return now < server.changed_at + STOP_TIME
+    return now < server.released_until
 
 
-def _risk(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now: float) -> Risk:
+def _risk(server: TrackedServer, reason: Cause, inputs: PolicyInputs, now: float) -> Risk:
     """Return how likely requests are to fail if `server` stays in rotation."""
     may_stop, health = _may_stop(server, reason, now), inputs.health(server.key)
     if is_responsive(server, inputs, now):
         return Risk.STOPPING if may_stop else Risk.NONE
-    if reason is DrainReason.LEAVING and not may_stop and health in (Health.UP, Health.UNKNOWN):
+    if reason.urgency is Urgency.HOST and not may_stop and health in (Health.UP, Health.UNKNOWN):
         return Risk.NEW
     # `inputs.health` would also report an unresponsive server as DOWN. Only the health check counts here.
     if inputs.healths.get(server.key, Health.UNKNOWN).is_down:
@@ -247,17 +234,19 @@ def _risk(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now:
     return Risk.UP if health.is_up else Risk.UNKNOWN
 
 
-def _rank(server: TrackedServer, reason: DrainReason, inputs: PolicyInputs, now: float) -> LastServerRank:
+def _rank(server: TrackedServer, reason: Cause, inputs: PolicyInputs, now: float) -> LastServerRank:
     """Return the rank of `server` among the candidates for the last server of its backend."""
     may_stop = _may_stop(server, reason, now)
-    has_outlived_agent = reason is DrainReason.GONE and not may_stop
-    since = inputs.drained.get(server.member, 0) if reason is DrainReason.DRAINED else server.changed_at
-    if server.hold is not None and reason is DrainReason.LEAVING:
+    has_outlived_agent = reason.urgency is Urgency.GONE and not may_stop
+    since = server.changed_at
+    if reason.urgency is Urgency.OPERATOR:
+        since = exclusions_of(server, inputs.reported)[0].since or 0
+    elif reason.urgency is Urgency.HOST and server.hold is not None:
         since = server.hold.since  # the same at every load balancer
     return LastServerRank(
         risk=_risk(server, reason, inputs, now),
         is_futile_handover=may_stop and inputs.health(server.key).is_drained,
-        drain_urgency=DRAIN_URGENCY[reason],
+        drain_urgency=reason.urgency,
         outlived_agent_since=since if has_outlived_agent else math.inf,
         drain_age=-since,
         key=server.key,

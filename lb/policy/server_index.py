@@ -110,9 +110,14 @@ class ServerIndex:
         return self._unsteady
 
     def in_question(self, inputs: PolicyInputs) -> set[TrackedServer]:
-        """Return the servers that are not steady, or that `inputs` name as suspect, drained or silent."""
-        named = (self.of_member(member) for member in (*inputs.suspects, *inputs.drained))
-        return self._unsteady.union(*named, filter(None, map(self.get, inputs.silent)))
+        """Return the servers that are not steady, have a reported cause, or whose members are suspect."""
+        servers = set(self._unsteady)
+        for subject in (*inputs.suspects, *inputs.reported.subjects()):
+            if isinstance(subject, str):
+                servers.update(self.of_member(subject))
+            elif (server := self.get(subject)) is not None:
+                servers.add(server)
+        return servers
 
     def affected(self, inputs: PolicyInputs) -> list[TrackedServer]:
         """Return the servers `in_question`, and all servers that are configured at one of their addresses."""

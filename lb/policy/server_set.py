@@ -33,8 +33,8 @@ from lb.policy.damping import FlapConfig
 from lb.policy.decision import Change, ChangeDetails, Decision, Note, PolicyPhase, PolicyState, Reason, Topic
 from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import Registration, ServerKey
+from lb.policy.rotation import Cause, Exclusion, Urgency, exclusions_of
 from lb.policy.rules import (
-    DrainReason,
     WaitReason,
     count_serving,
     drain_reason,
@@ -106,7 +106,7 @@ class ServerSet:
         self._name_conflicts: dict[str, float] = {}  # member name -> when a conflict over it was last seen
         self._last_change = -math.inf
         self._admission = Admission({}, {}, {})
-        self.draining: Mapping[ServerKey, DrainReason] = {}  # servers that get no new requests, and why
+        self.draining: Mapping[ServerKey, Cause] = {}  # servers that get no new requests, and why
         self._replaced: Mapping[ServerKey, str] = {}  # server -> the member that took over its address
         self._last_servers: frozenset[ServerKey] = (
             frozenset()
@@ -146,8 +146,9 @@ class ServerSet:
                     self._track(key, now)
             for server in self._servers.of_member(observation.member):
                 registration = registrations.get(server.key)
+                server.member_status = status
                 if registration is not None:
-                    server.hold = observation.holds.get(server.key)
+                    server.holds = observation.holds.get(server.key, ())
                 elif server.line is not None:
                     server.is_disowned |= observation.disowns(server.line)
                 if server.observe(statuses.get(server.key, status), registration, observation.said_by, now):
@@ -290,7 +291,7 @@ class ServerSet:
             return next((s.status for s in self._servers.of_member(observation.member)), status)
         return MemberStatus.FAILED if status is MemberStatus.LEFT else status
 
-    def _reevaluate(self, inputs: PolicyInputs, now: float) -> dict[ServerKey, DrainReason]:
+    def _reevaluate(self, inputs: PolicyInputs, now: float) -> dict[ServerKey, Cause]:
         """Update all state that depends on `inputs`, and return the servers to drain with their reasons.
 
         This decides which lines are wanted. It does not change the configured lines: `_apply` does that.
@@ -447,6 +448,13 @@ class ServerSet:
         waiting = {s.member for s in self._servers.unsteady if s.is_missing or s.is_moving}
         return tuple(sorted(waiting.union(member for member, _, _ in self._last_servers)))
 
+    def causes(self, inputs: PolicyInputs) -> dict[ServerKey, list[Exclusion]]:
+        """Return all causes of each configured server that has any, as of the last `handle_timeout`."""
+        found = (
+            (server.key, exclusions_of(server, inputs.reported)) for server in _configured(self._affected)
+        )
+        return {key: exclusions for key, exclusions in found if exclusions}
+
     def notes(self, inputs: PolicyInputs, now: float) -> tuple[Note, ...]:
         """Return notes about individual members as of the last `handle_timeout`."""
 
@@ -456,7 +464,7 @@ class ServerSet:
         notes = [
             note(key, Topic.DRAINING)
             for key, reason in self.draining.items()
-            if reason is not DrainReason.DRAINED
+            if reason.urgency is not Urgency.OPERATOR
         ]
         notes += [Note(member, Topic.SUSPECT) for member in self._suspects(inputs)]
         notes += [note(key, Topic.DISPUTED, holder) for key, holder in self._admission.disputed.items()]
@@ -507,9 +515,9 @@ def _choose_drains(
     shortfalls: Mapping[str, int],
     inputs: PolicyInputs,
     now: float,
-) -> tuple[dict[ServerKey, DrainReason], frozenset[ServerKey]]:
+) -> tuple[dict[ServerKey, Cause], frozenset[ServerKey]]:
     """Return the servers to drain, each with its reason, and the last servers of all backends."""
-    draining: dict[ServerKey, DrainReason] = {}
+    draining: dict[ServerKey, Cause] = {}
     last: set[ServerKey] = set()
     for backend, group in backends.items():
         backend_draining, backend_last = keep_last(group, inputs, shortfalls[backend], now)

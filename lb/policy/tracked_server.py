@@ -19,7 +19,7 @@ class MemberObservation(Struct, frozen=True):
     said_by: tuple[str, ...] = ()  # the members that reported the status, unless the member did so itself
     drained_backends: frozenset[str] = frozenset()  # backends in which the member has drained its own servers
     service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
-    holds: Mapping[ServerKey, Hold] = {}  # the servers that a deploy or a drain keeps out of rotation
+    holds: Mapping[ServerKey, tuple[Hold, ...]] = {}  # see `lb.policy.holds.holds_by_server`
 
     def disowns(self, line: Registration) -> bool:
         """Return whether the member reports that the application of `line` is no longer at that address.
@@ -54,10 +54,11 @@ class TrackedServer:
         "changed_at",
         "configured_at",
         "confirmed_since",
-        "hold",
+        "holds",
         "is_disowned",
         "key",
         "line",
+        "member_status",
         "registration",
         "released_until",
         "returned_at",
@@ -67,12 +68,13 @@ class TrackedServer:
 
     def __init__(self, key: ServerKey, line: Registration | None, now: float) -> None:
         self.key = key
-        self.status = MemberStatus.NONE  # NONE until gossip mentions the member
+        self.member_status = MemberStatus.NONE  # NONE until gossip mentions the member
+        self.status = MemberStatus.NONE  # see `MemberObservation.status_of`
         self.registration = line  # the latest registration, or None if it was withdrawn
         self.line = line  # the configured line, or None
         # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
         self.is_disowned = False
-        self.hold: Hold | None = None  # as of the last observation that had this server
+        self.holds: tuple[Hold, ...] = ()  # as of the last observation that had this server
         self.configured_at = -math.inf  # when the server was configured at its current address
         self.returned_at = -math.inf if line else now  # when the member joined or rejoined
         self.released_until = -math.inf  # the time by which a released server is expected to stop
@@ -113,6 +115,11 @@ class TrackedServer:
         return self.key[1]
 
     @property
+    def hold(self) -> Hold | None:
+        """The strictest hold that keeps the server out of rotation, if any."""
+        return self.holds[-1] if self.holds else None
+
+    @property
     def is_staying(self) -> bool:
         """Whether the member is alive and advertises this server."""
         return self.status is MemberStatus.ALIVE and self.registration is not None
@@ -120,7 +127,7 @@ class TrackedServer:
     @property
     def is_steady(self) -> bool:
         """Whether the server is staying, is configured as it is advertised, and has no hold."""
-        return self.line == self.registration and self.is_staying and self.hold is None
+        return self.line == self.registration and self.is_staying and not self.holds
 
     @property
     def is_gone(self) -> bool:

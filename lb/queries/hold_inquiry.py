@@ -18,29 +18,19 @@ from gossip.drain.hold_query import (
     Question,
     Report,
     Verdict,
-    tags_digest,
 )
-from gossip.drain.holds import Phase, Target, holds_in
-from gossip.drain.targets import all_targets
-from gossip.serf.members import SerfMember
+from gossip.drain.holds import Phase, Target
 from lb.deploy.backend_hosts import Snapshot
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys
 from lb.deploy.turn_report import cancel_report, rejection, turn_report
 from lb.drain.drain_progress import DrainProgress
 from lb.drain.leaves import RELEASE_TIME
+from lb.policy.explain import statements
 from lb.policy.health import Health
-from lb.policy.holds import covers
-from lb.policy.observations import fact_of
-from lb.policy.plan import (
-    NO_BACKEND,
-    NOT_CONFIGURED,
-    Registration,
-    Server,
-    as_if_undrained,
-    read_registrations,
-)
-from lb.policy.reconciler import Reconciler
-from lb.policy.rules import DrainReason
+from lb.policy.members import MemberState
+from lb.policy.plan import Registration, Server
+from lb.policy.rotation import Exclusion, Urgency
+from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
 
 CHECK_MARGIN = 1.1
@@ -49,6 +39,19 @@ SLOW_START_STEP = 25
 """Percent of a slow start that are reported as one step, so that the deploy logs few lines."""
 _USE_VERDICTS = (Verdict.UNHEALTHY, Verdict.PENDING, Verdict.WITHHELD, Verdict.YES)
 """The verdicts about single servers. The first one that any server has is reported."""
+
+
+class Blockers(NamedTuple):
+    """Why the load balancer does not apply changes to its configuration. Each text is "" if it does."""
+
+    freeze: str = ""  # an operator has stopped all changes
+    fault: str = ""  # see `lb.haproxy.sync.status.SyncStatus.fault`; drains may still take effect
+
+    def explain(self, reason: str) -> str:
+        """Return why a question is still pending, given the `reason` that the servers show."""
+        if self.freeze:
+            return self.freeze
+        return f"{reason}; {self.fault}" if self.fault else reason
 
 
 class FreshCheck:
@@ -106,14 +109,13 @@ class _Subject(NamedTuple):
     rejections: str
 
 
-def _subject(member: SerfMember, targets: Sequence[Target], decisions: Reconciler) -> _Subject:
-    config, tags = decisions.config, member.tags
-    registrations, rejections = read_registrations(as_if_undrained(fact_of(member)), config)
-    registrations = [each for each in registrations if covers(targets, each, tags, config)]
+def _subject(member: MemberState, targets: Sequence[Target], decisions: PolicySnapshot) -> _Subject:
+    config = decisions.config
+    registrations = [each for each in member.registrations if member.covers(targets, each)]
     own = (each for each in decisions.plan.servers if each.member == member.name)
-    servers = [each for each in own if covers(targets, each, tags, config)]
+    servers = [each for each in own if member.covers(targets, each)]
     backends = {each.backend for each in registrations} | {each.backend for each in servers}
-    rejected = "; ".join(str(each) for each in rejections if each.reason not in (NO_BACKEND, NOT_CONFIGURED))
+    rejected = "; ".join(map(str, member.invalid_servers))
     if not rejected:  # a service without containers has no server for now
         backends |= {target.service for target in targets if target.service in config.backends}
     return _Subject(registrations, servers, sorted(backends), rejected)
@@ -122,32 +124,31 @@ def _subject(member: SerfMember, targets: Sequence[Target], decisions: Reconcile
 class HoldInquiry:
     """One question of one member. If `is_legacy`, it came as `protocol.USE`, which promises less."""
 
-    def __init__(self, member: str, seen: SeenDeploys, *, is_legacy: bool = False) -> None:
+    def __init__(self, member: str, policy: Policy, seen: SeenDeploys, *, is_legacy: bool = False) -> None:
         self.member = member
         self.progress = DrainProgress()
+        self._policy = policy
         self._seen = seen
         self._is_legacy = is_legacy
         self._checks: dict[Server, FreshCheck] = {}
         self._counts: dict[str, ResponseCounts] = {}
         self._cancelled: list[SeenDeploy] | None = None
 
-    def report(self, request: HoldRequest, snapshot: Snapshot, blocker: str = "") -> Report:
-        """Return the report for the member's latest `request`.
-
-        `blocker` says why the load balancer applies no changes, if it does not.
-        """
-        member = snapshot.decisions.member(self.member)
-        if member is None or request.tags not in (None, tags_digest(member.tags)):
+    def report(self, request: HoldRequest, snapshot: Snapshot, blockers: Blockers) -> Report:
+        """Return the report for the member's latest `request`."""
+        member = snapshot.decisions.members.get(self.member)
+        if member is None or request.tags not in (None, member.tags_digest):
             return Report(Verdict.PENDING, "this host's tags have not arrived yet")
         if request.question is Question.CANCEL:
             return self._cancel_report(request, snapshot.decisions)
-        subject = _subject(member, request.targets, snapshot.decisions)
+        is_about_all = self._is_legacy and not request.targets
+        subject = _subject(member, member.targets if is_about_all else request.targets, snapshot.decisions)
         report = self._report(request, member, subject, snapshot)
-        reason = blocker if blocker and report.verdict is Verdict.PENDING else report.reason
+        reason = blockers.explain(report.reason) if report.verdict is Verdict.PENDING else report.reason
         return replace(report, reason=reason[:MAX_REASON], backends=tuple(subject.backends[:MAX_BACKENDS]))
 
     def _report(
-        self, request: HoldRequest, member: SerfMember, subject: _Subject, snapshot: Snapshot
+        self, request: HoldRequest, member: MemberState, subject: _Subject, snapshot: Snapshot
     ) -> Report:
         views = snapshot.servers
         if not subject.backends:
@@ -160,7 +161,7 @@ class HoldInquiry:
             return _servers_report(subject.backends[0], views)
         if request.question is Question.USE:
             return self._use_report(subject, views, snapshot)
-        forbids_traffic = any(hold.forbids_traffic for hold in holds_in(member.tags) if hold.id == request.id)
+        forbids_traffic = any(hold.forbids_traffic for hold in member.holds if hold.id == request.id)
         return self._rejection(request, snapshot) or self._drain_report(
             subject.servers, views, snapshot, forbids_traffic=forbids_traffic
         )
@@ -172,7 +173,7 @@ class HoldInquiry:
             return None
         return rejection(deploy, request, self._seen, snapshot)
 
-    def _cancel_report(self, request: HoldRequest, decisions: Reconciler) -> Report:
+    def _cancel_report(self, request: HoldRequest, decisions: PolicySnapshot) -> Report:
         backends = decisions.config.backends
         backend = next((target.service for target in request.targets if target.service in backends), None)
         if backend is None:
@@ -195,19 +196,14 @@ class HoldInquiry:
             others = (hold for host in hosts if host.name != self.member for hold in host.holds)
             return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
         if report.verdict.is_final:
-            decisions.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
+            self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
         return report
 
     def _use_report(self, subject: _Subject, views: Servers, snapshot: Snapshot) -> Report:
         decisions = snapshot.decisions
         advertised = {(each.key, each.host, each.port) for each in subject.registrations}
         current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
-        reports = [
-            self._server_report(
-                each, decisions.draining.get(each.key), views.get(each.full_name), snapshot.now
-            )
-            for each in current
-        ]
+        reports = [self._server_report(each, views.get(each.full_name), snapshot) for each in current]
         if len(current) < len(advertised) or {each.backend for each in current} != set(subject.backends):
             reason = decisions.refused().get(self.member, "it is not in the configuration yet")
             reports.append(Report(Verdict.PENDING, reason))
@@ -225,31 +221,34 @@ class HoldInquiry:
             warning="its health check gets only a redirect, which proves little" if is_redirect else "",
         )
 
-    def _server_report(
-        self, server: Server, drained: DrainReason | None, view: ServerView | None, now: float
-    ) -> Report:
+    def _server_report(self, server: Server, view: ServerView | None, snapshot: Snapshot) -> Report:
         if view is None or view.address not in ("", server.address):
             return Report(Verdict.PENDING, f"the proxy does not have {server.address} yet")
         if view.is_manual and view.traffic is Traffic.MAINTENANCE:
             return Report(Verdict.WITHHELD, "an operator has put it into maintenance")
-        is_fresh = self._checks.setdefault(server, FreshCheck()).has_passed(view, now)
+        decisions = snapshot.decisions
+        exclusions = decisions.exclusions(server.key) if server.key in decisions.draining else ()
+        urgency = exclusions[0].cause.urgency if exclusions else None
+        is_fresh = self._checks.setdefault(server, FreshCheck()).has_passed(view, snapshot.now)
         is_down = view.is_down or (view.check.has_failed and not view.check.is_changing)
         if self._is_legacy:
-            is_fresh = view.health.is_up or drained is DrainReason.DRAINED
+            is_fresh = view.health.is_up or urgency is Urgency.OPERATOR
             is_down = view.is_down and not is_fresh
-        if drained not in (None, DrainReason.DRAINED):
-            verdict = Verdict.UNHEALTHY if drained is DrainReason.SILENT else Verdict.PENDING
-            return Report(verdict, drained.value)
+        if urgency not in (None, Urgency.OPERATOR):
+            verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
+            return Report(verdict, statements(exclusions, server.member))
         if is_down:
             return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
         if view.check.exists and not is_fresh:
             return Report(Verdict.PENDING, "no new health check has finished yet")
-        return self._traffic_report(server, drained, view)
+        return self._traffic_report(server, exclusions, view)
 
-    def _traffic_report(self, server: Server, drained: DrainReason | None, view: ServerView) -> Report:
+    def _traffic_report(self, server: Server, exclusions: Sequence[Exclusion], view: ServerView) -> Report:
         """Return the report for a server that is healthy."""
-        if drained is not None or view.is_manual:
-            return Report(Verdict.WITHHELD, "an operator has drained it")
+        if exclusions:
+            return Report(Verdict.WITHHELD, statements(exclusions, server.member))
+        if view.is_manual:
+            return Report(Verdict.WITHHELD, "an operator has drained it in the proxy")
         if view.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or view.health is Health.EXCLUDED:
             return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
         if not view.traffic.gets_requests:
@@ -283,12 +282,10 @@ def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) 
     return any(host.is_present and host.failed_holds for host in others)
 
 
-def legacy_request(member: str, payload: bytes, decisions: Reconciler) -> HoldRequest:
-    """Return the request that a `protocol.USE` query stands for."""
-    if (names := protocol.names_of(payload)) is not None:
-        return HoldRequest(Question.USE, "", tuple(Target(name) for name in sorted(names)))
-    found = decisions.member(member)
-    return HoldRequest(Question.USE, "", all_targets(found.tags if found else {}, decisions.config.role_tag))
+def legacy_request(payload: bytes) -> HoldRequest:
+    """Return the request that a `protocol.USE` query stands for. Without targets, it is about all of them."""
+    names = protocol.names_of(payload) or ()
+    return HoldRequest(Question.USE, "", tuple(Target(name) for name in sorted(names)))
 
 
 def legacy_response(report: Report) -> bytes:

@@ -4,7 +4,7 @@
 responses that `DrainQueries` returns.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import cache
 from typing import NamedTuple
 
@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest
 from gossip.errors import RemoteProtocolError
-from gossip.serf.effects import Effect, MemberJoined, MemberUpdated
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.address import unpack_address
@@ -21,9 +20,10 @@ from lb.deploy.backend_hosts import Snapshot
 from lb.deploy.seen_deploys import SeenDeploys
 from lb.drain.leaves import Departures, Leave
 from lb.policy.error_rate import ErrorRates
-from lb.policy.reconciler import Reconciler
+from lb.policy.members import MemberState
+from lb.policy.snapshot import Policy
 from lb.policy.view import Servers
-from lb.queries.hold_inquiry import HoldInquiry, is_worth_sending, legacy_request, legacy_response
+from lb.queries.hold_inquiry import Blockers, HoldInquiry, is_worth_sending, legacy_request, legacy_response
 
 QUERY_NAMES = (protocol.DRAIN, protocol.USE, hold_query.NAME)
 MARGIN = 1.0
@@ -39,6 +39,7 @@ MAX_QUERIES = 8
 MAX_INQUIRIES = 2000
 INQUIRY_MEMORY = 10.0
 """Seconds for which an inquiry waits for the member's next query."""
+NO_BLOCKERS = Blockers()
 
 
 class PendingResponse(NamedTuple):
@@ -61,11 +62,12 @@ class _OpenInquiry:
 class DrainQueries:
     """The open queries at one load balancer. Times are on the clock of its agent."""
 
-    def __init__(self, decisions: Reconciler, error_rates: ErrorRates, now: float) -> None:
-        self._decisions = decisions
+    def __init__(self, policy: Policy, error_rates: ErrorRates, now: float) -> None:
+        decisions = policy.snapshot
+        self._policy = policy
         self._error_rates = error_rates
         self._seen = SeenDeploys()
-        self._seen.observe_all(decisions.members(), decisions.config, now)
+        self._seen.observe_all(decisions.members.values(), decisions.config, now)
         self._departures = Departures(decisions.plan.servers, now)
         self._leaves: dict[tuple[str, bytes], tuple[Leave, list[IncomingQuery]]] = {}
         self._inquiries: dict[tuple[str, object], _OpenInquiry] = {}
@@ -97,11 +99,9 @@ class DrainQueries:
         is_new = any(now < each + FAST_PERIOD for each in began)
         return FAST_INTERVAL if is_confirming or is_new else SLOW_INTERVAL
 
-    def observe(self, effects: Sequence[Effect], now: float) -> None:
-        """Take a batch of the agent's effects. Cancellations depend on the order in which holds change."""
-        for effect in effects:
-            if isinstance(effect, MemberJoined | MemberUpdated):
-                self._seen.observe(effect.member, self._decisions.config, now)
+    def observe(self, member: MemberState, now: float) -> None:
+        """Listen to `Policy.on_member`. Cancellations depend on the order in which holds change."""
+        self._seen.observe(member, self._policy.config, now)
 
     def add(self, query: IncomingQuery, sender: SerfMember | None, now: float) -> None:
         """Take any query. `sender` is the member that the query names as its source."""
@@ -110,13 +110,14 @@ class DrainQueries:
         member, due = query.source_node, min(query.deadline, now + MAX_WAIT) - MARGIN
         if query.name == protocol.DRAIN:
             if (member, query.payload) not in self._leaves:
-                leave = self._departures.begin(member, self._decisions.plan.servers, due, now, query.payload)
+                servers = self._policy.snapshot.plan.servers
+                leave = self._departures.begin(member, servers, due, now, query.payload)
                 self._leaves[member, query.payload] = leave, []
-            self._leaves[member, query.payload][1][MAX_QUERIES - 1 :] = [query]
+            _, queries = self._leaves[member, query.payload]
+            del queries[MAX_QUERIES - 1 :]
+            queries.append(query)
         elif query.name == protocol.USE:
-            self._inquire(
-                query, query.payload, legacy_request(member, query.payload, self._decisions), due, now
-            )
+            self._inquire(query, query.payload, legacy_request(query.payload), due, now)
         elif (request := hold_query.decode(query.payload, HoldRequest)) is not None:
             topic = request.id, request.question, request.targets
             self._inquire(query, topic, request, min(due, now + request.wait), now)
@@ -131,34 +132,38 @@ class DrainQueries:
         if key not in self._inquiries:
             if len(self._inquiries) >= MAX_INQUIRIES:
                 return  # the member asks again
-            inquiry = HoldInquiry(query.source_node, self._seen, is_legacy=query.name == protocol.USE)
+            is_legacy = query.name == protocol.USE
+            inquiry = HoldInquiry(query.source_node, self._policy, self._seen, is_legacy=is_legacy)
             self._inquiries[key] = _OpenInquiry(inquiry, request, now)
         entry = self._inquiries[key]
         entry.request, entry.query, entry.due = request, query, due
 
-    def respond(self, views: Servers | None, now: float, blocker: str = "") -> list[PendingResponse]:
+    def respond(
+        self, views: Servers | None, now: float, blockers: Blockers = NO_BLOCKERS
+    ) -> list[PendingResponse]:
         """Return the responses that are due. `views` is None if the poll has failed."""
-        return [*self._end_leaves(views, now, blocker), *self._report(views, now, blocker)]
+        return [*self._end_leaves(views, now, blockers), *self._report(views, now, blockers)]
 
-    def _end_leaves(self, views: Servers | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+    def _end_leaves(self, views: Servers | None, now: float, blockers: Blockers) -> Iterable[PendingResponse]:
         for key, (leave, queries) in list(self._leaves.items()):
             if views is not None:
-                leave.observe(views, self._decisions)
+                leave.observe(views, self._policy.snapshot)
             if leave.is_final(now):
                 del self._leaves[key]
-                payload = leave.response(blocker)
+                payload = leave.response(blockers.freeze)
                 if not payload.startswith(protocol.SERVING):
-                    self._departures.release(leave, self._decisions, now)
+                    self._departures.release(leave, self._policy, now)
                 yield PendingResponse(queries, payload, leave)
 
-    def _report(self, views: Servers | None, now: float, blocker: str) -> Iterable[PendingResponse]:
+    def _report(self, views: Servers | None, now: float, blockers: Blockers) -> Iterable[PendingResponse]:
         if not (asking := self._asking):
             return
-        self._seen.observe_all(self._decisions.members(), self._decisions.config, now)
-        snapshot = Snapshot(self._decisions, views, self._error_rates, now)
+        decisions = self._policy.snapshot
+        self._seen.observe_all(decisions.members.values(), decisions.config, now)
+        snapshot = Snapshot(decisions, views, self._error_rates, now)
         gone_balancers = cache(self._gone_balancers)  # reads all members, so at most once per poll
         for entry in asking:
-            report = entry.inquiry.report(entry.request, snapshot, blocker)
+            report = entry.inquiry.report(entry.request, snapshot, blockers)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 if entry.query.name == protocol.USE:
                     payload = legacy_response(report)
@@ -171,8 +176,8 @@ class DrainQueries:
         """Return the load balancers that have left or failed, the most recent first."""
         gone = [
             member
-            for member in self._decisions.members()
-            if member.status in (MemberStatus.FAILED, MemberStatus.LEFT) and protocol.TAG in member.tags
+            for member in self._policy.snapshot.members.values()
+            if member.status in (MemberStatus.FAILED, MemberStatus.LEFT) and member.is_balancer
         ]
         gone.sort(key=lambda member: member.changed_at, reverse=True)
         return tuple(member.name for member in gone[: hold_query.MAX_GONE_BALANCERS])

@@ -13,7 +13,8 @@ from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
 from lb.drain.leaves import Leave
-from lb.policy.reconciler import Reconciler
+from lb.policy.snapshot import Policy
+from lb.queries.hold_inquiry import Blockers
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 
 MIN_POLL_TIME = 0.5
@@ -23,26 +24,27 @@ log = logging.getLogger("lb")
 
 
 class DrainResponder:
-    """Answers the queries that reach `agent`. `blocker` returns why no changes are applied, or ""."""
+    """Answers the queries that reach `agent`."""
 
     def __init__(
         self,
         agent: Agent,
-        decisions: Reconciler,
+        policy: Policy,
         balancer: DrainingBalancer,
-        blocker: Callable[[], str] = str,
+        blockers: Callable[[], Blockers] = Blockers,
     ) -> None:
         self._agent = agent
         self._balancer = balancer
-        self._blocker = blocker
-        self._queries = DrainQueries(decisions, balancer.error_rates, trio.current_time())
+        self._policy = policy
+        self._blockers = blockers
+        self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time())
         self._has_queries = trio.Event()
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
     async def run(self) -> None:
         """Answer until cancelled."""
         self._agent.queries.respondents.append(self._receive)
-        self._agent.driver.observers.append(self._queries.observe)
+        self._policy.on_member.append(self._queries.observe)
         try:
             while True:
                 while not self._queries.is_empty:
@@ -51,7 +53,7 @@ class DrainResponder:
                 await self._has_queries.wait()
         finally:
             self._agent.queries.respondents.remove(self._receive)
-            self._agent.driver.observers.remove(self._queries.observe)
+            self._policy.on_member.remove(self._queries.observe)
 
     async def finish(self) -> None:
         """Return when no leaving member awaits a response.
@@ -70,7 +72,7 @@ class DrainResponder:
         with trio.move_on_at(max(self._queries.next_due, start + MIN_POLL_TIME)):
             view = await self._balancer.view()
         views = None if view is None else view.servers
-        responses = self._queries.respond(views, trio.current_time(), self._blocker())
+        responses = self._queries.respond(views, trio.current_time(), self._blockers())
         for leave in self._queries.leaves:
             if leave.progress.has_sticky_clients:
                 await self._mark_down(leave)

@@ -28,6 +28,7 @@ from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
+from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
@@ -45,9 +46,9 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
+    from lb.policy.decision import PlanStep
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
-    from lb.policy.reconciler import PlanStep
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import SocketAddress
@@ -126,7 +127,7 @@ class SimulatedBalancer:
         self._host = host
         self._clock = -inf
         self.reconciler = Reconciler(ServerSet(self._config), PLAN, _ignore)
-        self.reconciler.drained = self.drained
+        self.reconciler.exclude(Cause.OPERATOR_DRAIN, self.drained.items())
         now = self._local_time(host)
         self.reconciler.start_from(self._configured, now)
         self.reconciler.begin(host.node, now)
@@ -147,7 +148,7 @@ class SimulatedBalancer:
         """Set the members that an operator has drained. The setting survives restarts."""
         self.drained = drained
         if self.reconciler is not None:
-            self.reconciler.drained = drained
+            self.reconciler.exclude(Cause.OPERATOR_DRAIN, drained.items())
             self.wake_soon()
 
     def handle_drain_query(self, leave: Leave, deadline: float) -> None:

@@ -7,9 +7,8 @@
 from collections.abc import Callable, Iterable
 
 from gossip.sim.errors import InvariantViolationError
-from lb.policy.decision import Reason
+from lb.policy.decision import PlanStep, Reason
 from lb.policy.plan import Server
-from lb.policy.reconciler import PlanStep
 
 NOT_GOSSIP_ALONE = "a responding server is never removed because of gossip alone"
 LAST_SERVER = "a change never removes the last responding server of a backend"

@@ -23,9 +23,8 @@ from itertools import groupby
 from msgspec import Struct
 
 from gossip.serf.members import MemberStatus
-from lb.policy.decision import Change, Reason
+from lb.policy.decision import Change, PlanStep, Reason
 from lb.policy.plan import Plan, Registration, Server, ServerKey
-from lb.policy.reconciler import PlanStep
 
 Line = tuple[str, str, int, int]
 """Backend, host, port and weight of one server."""

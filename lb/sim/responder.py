@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from gossip.serf.queries import IncomingQuery
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.policy.reconciler import Reconciler
+    from lb.policy.snapshot import Policy
     from lb.policy.view import Servers
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedHAProxy
@@ -37,18 +37,18 @@ class SimulatedResponder:
         self,
         cluster: Cluster,
         host: Host,
-        decisions: Reconciler,
+        policy: Policy,
         haproxy: SimulatedHAProxy,
         on_leave: Callable[[PendingResponse], None],
     ) -> None:
         self._cluster = cluster
         self._host = host
         self._node = host.node
-        self._decisions = decisions
         self._haproxy = haproxy
         self._on_leave = on_leave
         self._error_rates = ErrorRates()
-        self._queries = DrainQueries(decisions, self._error_rates, self._now)
+        self._queries = DrainQueries(policy, self._error_rates, self._now)
+        policy.on_member.append(self._queries.observe)
         self._is_polling = False
         self._read_counters()
 
@@ -58,14 +58,14 @@ class SimulatedResponder:
 
     def observe(self, effects: Sequence[Effect]) -> None:
         """Take the agent's effects."""
-        self._queries.observe(effects, self._now)
         for effect in effects:
             if isinstance(effect, QueryReceived):
                 self.receive(effect.query)
 
     def receive(self, query: IncomingQuery) -> None:
         """Take one query."""
-        self._queries.add(query, self._decisions.member(query.source_node), self._now)
+        assert self._node is not None, "a responder without an agent"
+        self._queries.add(query, self._node.member(query.source_node), self._now)
         if not self._is_polling:
             self._is_polling = True
             self._cluster.schedule.at(self._cluster.now, self._poll)

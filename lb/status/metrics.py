@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from lb.deploy.backend_hosts import StoppedRelease
     from lb.policy.error_rate import ErrorRates
-    from lb.policy.reconciler import Reconciler
+    from lb.policy.snapshot import PolicySnapshot
     from lb.policy.view import Servers, ServerView
     from lb.status.backends import BackendHealth
     from lb.status.recent_changes import ChangeHistory
@@ -121,7 +121,7 @@ def release_metrics(
     ]
 
 
-def policy_metrics(decisions: Reconciler, history: ChangeHistory) -> list[Family]:
+def policy_metrics(decisions: PolicySnapshot, history: ChangeHistory) -> list[Family]:
     """Return the metrics of the decisions about servers."""
     held = sum(note.topic is Topic.HELD for note in decisions.notes)
     changes = {reason.value: history.counts[reason] for reason in Reason}

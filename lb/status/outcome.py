@@ -7,7 +7,6 @@ reports those.
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -17,19 +16,17 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.drain.holds import Kind, Phase, holds_in
+from gossip.drain.holds import Phase
 from gossip.serf.members import MemberStatus
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
-from lb.policy.rules import DrainReason
+from lb.policy.explain import ALSO, statements
+from lb.policy.rotation import Cause, Exclusion, hold_exclusion
 from lb.policy.view import CheckState, ServerName, Traffic
 from lb.status.server_history import failure_text
-from lb.status.server_rows import holds_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
 
-    from gossip.agent.agent import Agent
-    from gossip.drain.holds import Hold
     from lb.controller import Controller
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.haproxy.sync.target import SyncTarget
@@ -50,7 +47,6 @@ LAST_SERVER = (
     "server is UP, so start or undrain one"
 )
 NOT_APPLIED = "HAProxy has not applied the change yet; check with 'gossip-lb status'"
-DEPLOYING = "a deploy is running on its host, and puts it back when it has finished"
 STICKY = "clients with its sticky cookie still reach it"
 _REASONS = {
     Traffic.STANDBY: "it is a backup server, and another server of its backend is in use",
@@ -65,12 +61,6 @@ _REASONS = {
         "it was drained in HAProxy by a command or a check; send 'set server BACKEND/SERVER state ready' "
         "to the admin socket, or see what the check reports"
     ),
-}
-_STOP_REASONS = {
-    DrainReason.DRAINED: "an operator has drained it; run 'gossip-lb undrain' with its member's name",
-    DrainReason.LEAVING: "its host is leaving or drained; to end a drain, run 'gossip undrain' there",
-    DrainReason.GONE: "its member has left or no longer offers the service; start the agent and the service",
-    DrainReason.SILENT: "it does not respond to requests; check its host",
 }
 
 
@@ -118,13 +108,11 @@ class Outcomes:
 
     def __init__(
         self,
-        agent: Agent,
         controller: Controller,
         applier: ConfigApplier,
         target: SyncTarget,
         overview: StatusReporter,
     ) -> None:
-        self._agent = agent
         self._controller = controller
         self._applier = applier
         self._admin_states = target.admin_states
@@ -133,10 +121,10 @@ class Outcomes:
 
     async def of_member(self, member: str) -> CommandOutcome:
         """Return whether the servers of `member` get requests, compared with the operator's last command."""
-        decisions = self._controller.decisions
 
         def backends() -> set[str]:
-            return {server.backend for server in decisions.plan.servers if server.member == member}
+            servers = self._controller.decisions.plan.servers
+            return {server.backend for server in servers if server.member == member}
 
         try:
             rows = await self._settled_servers(backends)
@@ -147,7 +135,7 @@ class Outcomes:
         names += [name for name in self._unplanned(rows) if name.server.partition(":")[0] == member]
         if not names:
             return CommandOutcome(no_server=self._why_no_server(member))
-        is_drained = member in decisions.drained
+        is_drained = member in self._controller.decisions.drained_members
         results = {}
         for name in names:
             row = rows.get(name)
@@ -226,7 +214,7 @@ class Outcomes:
 
         The policy trusts a server that has just come only after a moment, and completes the drain then.
         """
-        drained = self._controller.decisions.drained
+        drained = self._controller.decisions.drained_members
         usable = [server for name, server in self._planned().items() if name in rows and rows[name].is_usable]
         kept = {server.backend for server in usable if server.member in drained}
         return kept & {server.backend for server in usable if server.member not in drained}
@@ -244,14 +232,12 @@ class Outcomes:
         decisions = self._controller.decisions
         if refusal := decisions.refused().get(member):
             return refusal
-        known = self._agent.driver.node.member(member)
+        known = decisions.members.get(member)
         if known is None or known.status is not MemberStatus.ALIVE:
             return "its agent is not running or not reachable; start the agent"
-        if decisions.services_of(member):
-            return (
-                _hold_reason(holds_in(known.tags))
-                or "'gossip drain' has drained it; run 'gossip undrain' on that host"
-            )
+        if decisions.backends_of(member):
+            holds = [hold_exclusion(hold) for hold in known.holds if not hold.is_waiting]
+            return statements(holds or [Exclusion(Cause.HOST_DRAIN)], member)
         return "it offers no service for this balancer's backends"
 
     def _why_absent(self) -> str:
@@ -263,9 +249,7 @@ class Outcomes:
         if server is None:
             remedy = self._applier.freeze or "see 'gossip-lb status'"
             return f"it is in HAProxy but not in the plan, so gossip-lb does not drain it ({remedy})"
-        decisions = self._controller.decisions
-        is_kept = server.key not in decisions.draining and server.member in decisions.kept
-        return LAST_SERVER if is_kept else NOT_APPLIED
+        return LAST_SERVER if server.key in self._controller.decisions.last_servers else NOT_APPLIED
 
     def _why_idle(self, server: Server | None, row: ServerView) -> str:
         """Return why a server gets no requests and what helps, "" if the server gets requests.
@@ -274,41 +258,24 @@ class Outcomes:
         """
         if row.traffic.gets_requests:
             return ""
-        reasons = [] if server is None else self._own_reasons(server)
-        is_deploying = DEPLOYING in reasons  # a deploy marks its server down until it passes a new check
+        exclusions = [] if server is None else self._exclusions(server)
+        reasons = [statements(exclusions, server.member)] if server is not None and exclusions else []
+        # A deploy marks its server down until it passes a new check.
+        is_deploying = any(each.cause is Cause.DEPLOY for each in exclusions)
         if row.is_down and not is_deploying:
             detail = failure_text(row) or "no check yet"
             reasons.append(f"HAProxy reports it DOWN ({detail}); start or repair the application")
         elif not reasons:
             reasons.append(_REASONS[row.traffic])
-        return "; also, ".join(reasons)
+        return ALSO.join(reasons)
 
-    def _own_reasons(self, server: Server) -> list[str]:
-        """Return why gossip-lb keeps requests away from `server`, and what ends that."""
-        decisions, node = self._controller.decisions, self._agent.driver.node
-        member, stop = node.member(server.member), decisions.draining.get(server.key)
-        if member is not None and member.status is MemberStatus.FAILED:
-            on_host = "its agent has failed; start the agent, or replace the host" if stop else ""
-        else:
-            on_host = _hold_reason(holds_of(server, node, decisions))
-        if not on_host:
-            return [_STOP_REASONS[stop]] if stop else []
-        return [_STOP_REASONS[stop], on_host] if stop is DrainReason.DRAINED else [on_host]
-
-
-def _hold_reason(holds: Iterable[Hold]) -> str:
-    """Return which deploy or drain keeps a server out and what ends it, or "" if none does."""
-    started = [hold for hold in holds if hold.is_out or hold.phase is Phase.CHECKING]
-    if not started:
-        return ""
-    if any(hold.is_in_progress for hold in started):
-        return DEPLOYING
-    command = shlex.join(started[0].end_command.split(" "))
-    if started[0].kind is Kind.DEPLOY:
-        return (
-            f"a deploy has failed on its host; deploy again, or repair the service and run '{command}' there"
-        )
-    return f"'gossip drain' has drained it; run '{command}' on its host"
+    def _exclusions(self, server: Server) -> list[Exclusion]:
+        """Return why gossip-lb keeps requests away from `server`, and any deploy that awaits its check."""
+        decisions = self._controller.decisions
+        member = decisions.members.get(server.member)
+        holds = member.holds_of(server) if member is not None and member.is_present else []
+        checking = [hold_exclusion(hold) for hold in holds if hold.phase is Phase.CHECKING]
+        return [*decisions.exclusions(server.key), *checking]
 
 
 def _awaits_check(row: ServerView) -> bool:

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 if TYPE_CHECKING:
-    from lb.policy.decision import ChangeDetails
-    from lb.policy.reconciler import PlanStep
+    from lb.policy.decision import ChangeDetails, PlanStep
 
 MAX_CHANGES = 50
 """Changes that are remembered. The oldest change is dropped first."""

@@ -6,16 +6,13 @@ from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.health_query import HealthLine, Severity
-from gossip.drain.releases import deploy_tags
-from lb.policy.holds import release_of
 from lb.status.backends import MAX_NAMES, counted, named
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
-    from gossip.serf.members import SerfMember
     from lb.deploy.backend_hosts import StoppedRelease
-    from lb.policy.reconciler import Reconciler
+    from lb.policy.snapshot import PolicySnapshot
 
 
 class BackendReleases(NamedTuple):
@@ -38,18 +35,18 @@ class BackendReleases(NamedTuple):
         return f"{self.backend}: {', '.join(parts)}"
 
 
-def count_releases(decisions: Reconciler) -> list[BackendReleases]:
+def count_releases(decisions: PolicySnapshot) -> list[BackendReleases]:
     """Return the releases of the backends in which some host has deployed with ``--release``."""
     found = {backend.name: Counter[str]() for backend in decisions.plan.backends}
     for backend, name in {(server.backend, server.member) for server in decisions.plan.servers}:
-        member = decisions.member(name)
-        found[backend]["" if member is None else release_of(backend, member.tags, decisions.config)] += 1
+        member = decisions.members.get(name)
+        found[backend]["" if member is None else member.release_in(backend)] += 1
     return [_without_unnamed(backend, counts) for backend, counts in found.items() if any(counts)]
 
 
-def has_deploy_tags(members: Iterable[SerfMember]) -> bool:
+def has_deploys(decisions: PolicySnapshot) -> bool:
     """Return whether any member names a release or has a hold. Otherwise, no release can be stopped."""
-    return any(deploy_tags(member.tags) for member in members)
+    return any(member.releases or member.holds for member in decisions.members.values())
 
 
 def stopped_line(stopped: StoppedRelease) -> HealthLine:

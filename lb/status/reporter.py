@@ -18,7 +18,7 @@ from msgspec import to_builtins
 
 from gossip.agent.batches import collect_in_batches
 from gossip.agent.diagnosis.explain import WallClock, duration
-from gossip.agent.diagnosis.hold_history import hold_rows
+from gossip.agent.diagnosis.hold_history import rows_of_holds
 from gossip.drain.health_query import (
     HEALTH,
     HOST_HEALTH,
@@ -43,7 +43,7 @@ from lb.status.certificates import CertificateReport, certificate_metrics, certi
 from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
 from lb.status.outages import OutageEvent, OutageKind, Outages
 from lb.status.recent_changes import ChangeHistory
-from lb.status.releases import BackendReleases, count_releases, has_deploy_tags, stopped_line
+from lb.status.releases import BackendReleases, count_releases, has_deploys, stopped_line
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
 from lb.status.server_rows import ServerRows, error_fields
 
@@ -52,12 +52,13 @@ if TYPE_CHECKING:
 
     from gossip.agent.agent import Agent
     from gossip.agent.http.exposition import Family
+    from gossip.ipc.overview_bodies import HoldOverview
     from gossip.serf.queries import IncomingQuery
     from lb.certificates.store import CertificateSet
     from lb.controller import Controller
     from lb.haproxy.api.observer import WorkerObserver
     from lb.haproxy.sync.applier import ConfigApplier
-    from lb.policy.reconciler import PlanStep
+    from lb.policy.decision import PlanStep
     from lb.policy.view import Servers
     from lb.status.recent_changes import PastChange
 
@@ -77,7 +78,6 @@ _PHASE_PROBLEMS = {
 class StatusSources(NamedTuple):
     """Functions that return the parts of the status which other components own."""
 
-    drained: Callable[[], Mapping[str, int]]  # members that an operator has drained, and since when
     drifted: Callable[[], Mapping[str, float]]  # load balancers with another server list, and since when
     failed_balancers: Callable[[], Sequence[str]]
     failover_blocker: Callable[[], str | None]  # why requests at a hung host cannot be retried
@@ -142,7 +142,7 @@ class StatusReporter:
             "backends": [self._backend_row(backend, clock, is_known=not error) for backend in backends],
             "releases": [{**each._asdict(), "text": each.text} for each in releases],
             "stopped_releases": [{**each._asdict(), "text": stopped_line(each).text} for each in stopped],
-            "holds": [as_json_object(hold) for hold in hold_rows(self._node.members())],
+            "holds": [as_json_object(hold) for hold in self._hold_rows()],
             "certificates": to_builtins(self._certificates()),
             **self._state_fields(clock),
             "unserved": sorted(each.name for each in backends if each.is_unserved and has_begun),
@@ -204,7 +204,7 @@ class StatusReporter:
         elif self._applier.status.fault(trio.current_time()):
             texts.append("HAProxy does not run the desired configuration")
         texts += map(balancer_failed_text, sorted(self._sources.failed_balancers()))
-        holds = hold_rows(self._node.members())
+        holds = self._hold_rows()
         if failed := sorted(
             {hold.member for hold in holds if hold.phase == Phase.FAILED and not hold.is_gone}
         ):
@@ -269,7 +269,7 @@ class StatusReporter:
         if view.servers is not self._recorded:
             events = await offload(len(view.servers), self._record, view, set(self._backend_names()), now)
             if events:
-                self._log_events(events[:MAX_SERVER_EVENTS], view)
+                self._log_events(events[:MAX_SERVER_EVENTS])
                 self._wake_dashboard()
         if now >= self._next_outage_check:
             self._next_outage_check = now + OUTAGE_CHECK_INTERVAL
@@ -282,7 +282,7 @@ class StatusReporter:
         managed = {name: server for name, server in view.servers.items() if name.backend in backends}
         return self._servers.observe(managed, now)
 
-    def _log_events(self, events: Sequence[ServerEvent], view: WorkerView) -> None:
+    def _log_events(self, events: Sequence[ServerEvent]) -> None:
         """Log failed health checks and manual drains. HAProxy's own log may go elsewhere."""
         newly_drained = set()
         for event in events:
@@ -293,9 +293,9 @@ class StatusReporter:
                 newly_drained.add(event.server)
         if not newly_drained:
             return
-        rows = self._rows(view)
-        for server in self._controller.decisions.plan.servers:
-            if server.full_name in newly_drained and rows.drain_cause(server) is None:
+        decisions = self._controller.decisions
+        for server in decisions.plan.servers:
+            if server.full_name in newly_drained and not decisions.exclusions(server.key):
                 log.info(
                     "server was drained in haproxy",
                     extra={"event": "lb.health", "server": str(server.full_name)},
@@ -330,8 +330,7 @@ class StatusReporter:
         decisions = self._controller.decisions
         releases = await offload(len(decisions.plan.servers), count_releases, decisions)
         # `releases` leaves out the hosts without servers, but those hosts can stop a release too.
-        members = decisions.members()
-        if not await offload(len(members), has_deploy_tags, members):
+        if not has_deploys(decisions):
             return releases, []
         snapshot = Snapshot(decisions, view.servers, self._observer.error_rates, trio.current_time())
         stopped: list[StoppedRelease] = []
@@ -342,9 +341,11 @@ class StatusReporter:
 
     def _rows(self, view: WorkerView) -> ServerRows:
         decisions, rates = self._controller.decisions, self._observer.error_rates
-        return ServerRows(
-            self._node, decisions, self._sources.drained(), view.servers, rates, trio.current_time()
-        )
+        return ServerRows(self._node, decisions, view.servers, rates, trio.current_time())
+
+    def _hold_rows(self) -> Sequence[HoldOverview]:
+        members = self._controller.decisions.members.values()
+        return rows_of_holds((each.name, each.status, each.holds) for each in members if each.holds)
 
     def _certificates(self) -> CertificateReport | None:
         found = self._sources.certificates()

@@ -2,33 +2,32 @@
 
 from __future__ import annotations
 
-import shlex
 import time
 from collections import defaultdict
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
-from gossip.drain.holds import Kind, Phase, holds_in
 from lb.policy.decision import Topic
 from lb.policy.error_rate import is_failing
-from lb.policy.holds import covers, release_of
+from lb.policy.explain import phrases
 from lb.policy.plan import Server
-from lb.policy.rules import DrainReason, WaitReason
+from lb.policy.rotation import Cause
+from lb.policy.rules import WaitReason
 from lb.policy.view import FULL_WEIGHT, Responses, Traffic
 from lb.status.backends import counted, error_ratio, shares
 from lb.status.server_history import failure_text
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
-    from gossip.drain.holds import Hold
     from gossip.serf.node import SerfNode
     from lb.policy.decision import Note
     from lb.policy.error_rate import ErrorRates
     from lb.policy.plan import ServerKey
-    from lb.policy.reconciler import Reconciler
+    from lb.policy.rotation import Exclusion
+    from lb.policy.snapshot import PolicySnapshot
     from lb.policy.view import Servers, ServerView
 
 NOT_PLANNED = "not in the plan"
@@ -44,36 +43,23 @@ _KEPT: Mapping[str, str] = {
 }
 """Why a server that would be drained or removed is not."""
 _SHOWN_AS_UP = (Traffic.BACKUP, Traffic.STANDBY, Traffic.NO_WEIGHT)
-
-
-class DrainCause(NamedTuple):
-    """Who or what has drained a server. `since` is in milliseconds since 1970, or None if it is unknown."""
-
-    text: str
-    since: int | None = None
-
-
-IN_HAPROXY = DrainCause("by a command or check in HAProxy")
+IN_HAPROXY = "by a command or check in HAProxy"
+OPERATOR_NOTE = "drained by an operator"
 
 
 class ServerRows:
-    """Describes the `servers` of one view. `drained` has the members that an operator has drained.
-
-    `now` is in seconds on the monotonic clock.
-    """
+    """Describes the `servers` of one view. `now` is in seconds on the monotonic clock."""
 
     def __init__(
         self,
         node: SerfNode,
-        decisions: Reconciler,
-        drained: Mapping[str, int],
+        decisions: PolicySnapshot,
         servers: Servers,
         rates: ErrorRates,
         now: float,
     ) -> None:
         self._node = node
         self._decisions = decisions
-        self._drained = drained
         self._servers = servers
         self._shares = shares(servers)
         self._rates = rates
@@ -86,7 +72,7 @@ class ServerRows:
 
     def all_servers(self) -> list[Server]:
         """Return the planned servers, and those that HAProxy still has from an earlier configuration."""
-        plan, reserved = self._decisions.plan, self._decisions.reserved_names
+        plan, reserved = self._decisions.plan, self._decisions.config.reserved_names
         backends = {backend.name for backend in plan.backends}
         unplanned = [
             Server(name.server, name.server, name.backend, "", 0, 0, 0)
@@ -97,7 +83,7 @@ class ServerRows:
 
     def row(self, server: Server) -> dict[str, object]:
         """Return one entry of ``servers`` in the status."""
-        member, view = self._node.member(server.member), self._servers.get(server.full_name)
+        member, view = self._decisions.members.get(server.member), self._servers.get(server.full_name)
         status = "none" if member is None else member.status.name.lower()
         changes = [] if member is None else [self._clock.moment(member.changed_at)]
         changes += [] if view is None else [self._clock.now - duration(view.unchanged_for)]
@@ -136,21 +122,9 @@ class ServerRows:
             details.insert(0, f"{percent(error_ratio(recent))} of its recent requests failed")
         return HealthLine(severity, "; ".join([f"{server.backend} at {server.address}: {text}", *details]))
 
-    def drain_cause(self, server: Server) -> DrainCause | None:
-        """Return why gossip-lb keeps requests away from `server`, or None if it does not."""
-        if (drained_at := self._drained.get(server.member)) is not None:
-            undo = shlex.join(("gossip-lb", "undrain", server.member))
-            return DrainCause(f"by an operator (to undo: {undo})", drained_at)
-        for hold in holds_of(server, self._node, self._decisions):
-            if hold.is_out:
-                deploy = "a failed deploy" if hold.phase is Phase.FAILED else "a deploy"
-                return DrainCause(f"by {deploy if hold.kind is Kind.DEPLOY else 'gossip drain'}", hold.since)
-        reason = self._decisions.draining.get(server.key)
-        return None if reason is None else DrainCause(f"because {reason.value}")
-
     def _release(self, server: Server) -> str:
-        member = self._node.member(server.member)
-        return "" if member is None else release_of(server.backend, member.tags, self._decisions.config)
+        member = self._decisions.members.get(server.member)
+        return "" if member is None else member.release_in(server.backend)
 
     def _recent(self, server: Server, view: ServerView | None) -> Responses | None:
         if view is None or view.responses is None:
@@ -160,8 +134,8 @@ class ServerRows:
     def _note_codes(self, server: Server, view: ServerView | None) -> list[str]:
         """Return the notes in the short form that programs may match, such as "held: disputed"."""
         notes = [_note_code(note) for note in self._notes.get(server.key, ())]
-        if server.member in self._drained:
-            notes.append(DrainReason.DRAINED.value)
+        if self._decisions.reported.applies(Cause.OPERATOR_DRAIN, server.key):
+            notes.append(OPERATOR_NOTE)
         notes += _plain_notes(server, view)
         if view is not None and view.is_down and (reason := view.check.reason or view.check.code):
             notes.append(f"check failed: {reason}")
@@ -174,20 +148,22 @@ class ServerRows:
             details.append(failure_text(view) or "waiting for a health check")
         elif view is not None and view.check.has_timed_out and view.is_usable:
             details.append("busy: its health check times out, but it is kept in rotation")
-        cause = self.drain_cause(server)
+        exclusions = self._decisions.exclusions(server.key)
+        causes = phrases(exclusions, server.member)
         if view is not None and view.is_drained and server.host:
-            details.append(self._drain_text(cause or IN_HAPROXY, view))
-        elif cause is not None:
-            details.append(f"to be drained {cause.text}")
+            details.append(
+                drain_text(causes or IN_HAPROXY, view.requests, self._drained_for(exclusions, view))
+            )
+        elif exclusions:
+            details.append(f"to be drained {causes}")
         notes = (note for note in self._notes.get(server.key, ()) if note.topic is not Topic.DRAINING)
         details += [_KEPT[note.detail] if note.topic is Topic.HELD else _note_code(note) for note in notes]
         return details + _plain_notes(server, view)
 
-    def _drain_text(self, cause: DrainCause, view: ServerView) -> str:
-        seconds = (
-            view.unchanged_for if cause.since is None else (self._clock.now - cause.since) / MILLISECONDS
-        )
-        return drain_text(cause, view.requests, seconds)
+    def _drained_for(self, exclusions: Sequence[Exclusion], view: ServerView) -> float:
+        """Return the seconds since the oldest cause began. HAProxy's own count restarts with each reload."""
+        starts = [each.since for each in exclusions if each.since is not None]
+        return (self._clock.now - min(starts)) / MILLISECONDS if starts else view.unchanged_for
 
 
 def error_fields(recent: Responses | None) -> dict[str, object]:
@@ -202,21 +178,11 @@ def error_fields(recent: Responses | None) -> dict[str, object]:
     }
 
 
-def holds_of(server: Server, node: SerfNode, decisions: Reconciler) -> list[Hold]:
-    """Return the deploys and drains that cover `server`, oldest first."""
-    member = node.member(server.member)
-    if member is None:
-        return []
-    return [
-        hold for hold in holds_in(member.tags) if covers(hold.targets, server, member.tags, decisions.config)
-    ]
-
-
-def drain_text(cause: DrainCause, requests: int, seconds: float) -> str:
-    """Return "draining, 1 request left" or "drained for 3 hours", followed by the cause."""
+def drain_text(causes: str, requests: int, seconds: float) -> str:
+    """Return "draining, 1 request left" or "drained for 3 hours", followed by the `causes`."""
     if requests:
-        return f"draining, {counted(requests, 'request')} left, {cause.text}"
-    return f"drained for {_duration_text(seconds)} {cause.text}"
+        return f"draining, {counted(requests, 'request')} left, {causes}"
+    return f"drained for {_duration_text(seconds)} {causes}"
 
 
 def _note_code(note: Note) -> str:

@@ -76,7 +76,12 @@ class HoldHistory:
 
 
 def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
-    """Return the holds of `members`: failed holds first, then the oldest first.
+    """Return the holds of `members`, as `rows_of_holds` does."""
+    return rows_of_holds((member.name, member.status, holds_in(member.tags)) for member in members)
+
+
+def rows_of_holds(members: Iterable[tuple[str, MemberStatus, Iterable[Hold]]]) -> tuple[HoldOverview, ...]:
+    """Return the holds of each named member: failed holds first, then the oldest first.
 
     The holds of members that have left are omitted, because no agent is there to end them.
     """
@@ -84,19 +89,19 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
 
     rows = (
         HoldOverview(
-            member=member.name,
+            member=name,
             id=hold.id,
             kind=hold.kind.value,
             phase=hold.phase.value,
             services=hold.services,
             since=hold.since,
             text=describe(hold),
-            end_command=_end_command(hold, member),
-            is_gone=member.status is MemberStatus.FAILED,
+            end_command=_end_command(hold, name, status),
+            is_gone=status is MemberStatus.FAILED,
         )
-        for member in members
-        if member.status is not MemberStatus.LEFT
-        for hold in holds_in(member.tags)
+        for name, status, holds in members
+        if status is not MemberStatus.LEFT
+        for hold in holds
     )
     return tuple(sorted(rows, key=lambda row: (row.phase != Phase.FAILED, row.since, row.member)))
 
@@ -108,10 +113,10 @@ def describe(hold: Hold) -> str:
     return f"{text}: {hold.reason}" if hold.reason else text
 
 
-def _end_command(hold: Hold, member: SerfMember) -> str:
+def _end_command(hold: Hold, member: str, status: MemberStatus) -> str:
     """Return a quoted command, because it has names from the network and operators paste it into a shell."""
-    if member.status is MemberStatus.FAILED:
-        return shlex.join(("gossip", "force-leave", member.name))
+    if status is MemberStatus.FAILED:
+        return shlex.join(("gossip", "force-leave", member))
     return shlex.join(hold.end_command.split(" "))
 
 

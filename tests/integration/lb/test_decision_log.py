@@ -5,10 +5,9 @@ from dataclasses import dataclass
 import pytest
 
 from lb.decision_log import _WAITS, MAX_NAMES, MAX_REMEMBERED_PROBLEMS, DecisionLog
-from lb.policy.decision import Change, ChangeDetails, Decision, PolicyPhase, PolicyState, Reason
+from lb.policy.decision import Change, ChangeDetails, Decision, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
 from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection, make_plan
-from lb.policy.reconciler import PlanStep
 from lb.policy.rules import WaitReason
 
 

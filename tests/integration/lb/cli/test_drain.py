@@ -17,7 +17,7 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         eventually(lambda: first.in_haproxy() == {"web-1": "UP", "web-2": "UP"}, TIMEOUT, "both servers")
         assert first.run_command("drain", "web-1") == "web-1 gets no new requests at lb-1\n"
         eventually(lambda: first.in_haproxy() == {"web-1": "DRAIN", "web-2": "UP"}, TIMEOUT, "the drain")
-        assert "by an operator (to undo: gossip-lb undrain" in " ".join(first.run_command("status").split())
+        assert "by an operator (run 'gossip-lb undrain" in " ".join(first.run_command("status").split())
 
         second = CliRunner(site.add_balancer(flags=DETECTS_FAILURES).config, capsys)
         eventually(

@@ -1,5 +1,7 @@
 """What the status commands and ``gossip-lb undrain`` say about deploys, drains and releases."""
 
+import json
+import re
 import signal
 
 import pytest
@@ -11,6 +13,25 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.haproxy
 FAILS_ON_REQUEST = "touch started; for _ in $(seq 3000); do [ -e fail ] && exit 7; sleep 0.05; done"
+
+
+def assert_both_drains_are_named(operator, balancer, host):
+    """Add an operator's drain to the ``gossip drain`` of web-2, and then follow the advice."""
+
+    def row():
+        return next(each for each in json.loads(balancer.get("/v1/lb"))["servers"] if each["name"] == "web-2")
+
+    operator.run_command("drain", "web-2")
+    dashboard = row()["detail"]
+    advice = re.findall("run '(.*?)'", dashboard)
+    assert advice == ["gossip undrain --service web", "gossip-lb undrain web-2"]
+    for text in (operator.status_text(), host.gossip("status").stdout, operator.run_command("unfreeze")):
+        assert all(command in " ".join(text.split()) for command in advice), text
+    on_host = host.gossip(*advice[0].split()[1:])
+    assert advice[1] in on_host.stdout + on_host.stderr
+    assert not row()["gets_requests"]
+    operator.run_command(*advice[1].split()[1:])
+    eventually(lambda: row()["gets_requests"], TIMEOUT, "requests at web-2")
 
 
 def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_path, capsys):
@@ -25,7 +46,7 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
         site.wait_until_idle()
         assert host.gossip("drain").returncode == 0
         assert undrain() == "'gossip drain' has drained it; run 'gossip undrain --service web' on its host"
-        assert host.gossip("undrain").returncode == 0
+        assert_both_drains_are_named(operator, balancer, host)
 
         deploy = host.spawn(
             [*OURS, "deploy", "--release=v42", "--up-timeout=1s", "--", "sh", "-c", FAILS_ON_REQUEST],

@@ -10,6 +10,7 @@ from lb.deploy.backend_hosts import ABSENT_TIME, REBOOT_TIME, StoppedRelease
 from lb.deploy.seen_deploys import SeenDeploys
 from lb.deploy.turn_report import APPEAR_TIME, PRIORITY_TIME, RECHECK_TIME
 from lb.policy.error_rate import WINDOW
+from lb.policy.rotation import Cause
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
 
 YES, QUEUED, PENDING, CANCELLED = Verdict.YES, Verdict.QUEUED, Verdict.PENDING, Verdict.CANCELLED
@@ -215,7 +216,7 @@ def test_after_a_restart_the_host_knows_whether_a_failure_came_first():
 def test_the_deploys_of_a_member_that_was_reaped_are_forgotten():
     balancer, seen = Balancer(), SeenDeploys()
     balancer.hold("a", Phase.RUNNING)
-    seen.observe_all(balancer.decisions.members(), balancer.decisions.config, 0.0)
+    seen.observe_all(balancer.decisions.snapshot.members.values(), balancer.decisions.config, 0.0)
     assert [deploy.member for deploy in seen] == ["a"]
     seen.observe_all([], balancer.decisions.config, 0.0)
     assert list(seen) == []
@@ -269,7 +270,7 @@ def test_the_failure_of_a_host_that_is_gone_counts_only_while_the_host_may_be_re
 EVIDENCE = {
     "down": lambda balancer: balancer.show("a", DOWN),
     "5xx": lambda balancer: balancer.serve("a", 20, errors=5),
-    "unresponsive": lambda balancer: setattr(balancer.decisions, "silent", frozenset({("a", "web", "")})),
+    "unresponsive": lambda balancer: balancer.exclude(Cause.UNRESPONSIVE, ("a", "web", "")),
 }
 
 

@@ -5,6 +5,7 @@ from lb.policy.decision import Note
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import Registration
+from lb.policy.rotation import Cause, ReportedCauses
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.tracked_server import MemberObservation
 
@@ -25,6 +26,11 @@ def registration(member, port=None, *, weight=100, backend="web"):
 
 def changes(decision):
     return [(change.member, change.reason.value) for change in decision.changes]
+
+
+def reported(drained, unresponsive):
+    causes = ReportedCauses().replacing(Cause.OPERATOR_DRAIN, drained.items())
+    return causes.replacing(Cause.UNRESPONSIVE, dict.fromkeys(unresponsive).items())
 
 
 class Balancer:
@@ -61,8 +67,9 @@ class Balancer:
             successors={(member, "10.0.0.1"): successor for member, successor in self.successors.items()},
             healths={line.key: self.health_of(line.member) for line in self.set.lines},
             answering=frozenset(self.answering),
-            drained=self.drained,
-            silent=frozenset(line.key for line in self.set.lines if line.member in self.unresponsive),
+            reported=reported(
+                self.drained, [line.key for line in self.set.lines if line.member in self.unresponsive]
+            ),
         )
 
     def health_of(self, member):

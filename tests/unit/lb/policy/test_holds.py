@@ -3,9 +3,11 @@
 import pytest
 
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
+from gossip.serf.members import MemberStatus
 from lb.policy.health import Health
-from lb.policy.holds import HeldServers, release_of
-from lb.policy.plan import PlanConfig
+from lb.policy.holds import HeldServers
+from lb.policy.members import read_member
+from lb.policy.plan import MemberFact, PlanConfig
 from lb.policy.reconciler import UNSEEN_HOLD_TIME
 from lb.policy.view import ServerName, ServerView, Traffic
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
@@ -74,7 +76,7 @@ def test_a_hold_covers_only_its_targets(tags, target, ports):
 )
 def test_the_only_server_gets_requests_during_a_deploy_only_if_the_deploy_has_said_so(tags, is_kept):
     decisions = decided(a=tags)
-    assert len(decisions.last_servers) == (decisions.min_servers if is_kept else 0)
+    assert len(decisions.last_servers) == (decisions.snapshot.min_servers if is_kept else 0)
     assert bool(decisions.held(NOW).servers) is not is_kept
 
 
@@ -96,22 +98,27 @@ def test_an_operators_own_server_replaces_a_held_server_if_it_can_take_requests(
 
 def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its_member():
     decisions = reconciler()
-    assert (decisions.members(), decisions.member("web-1"), decisions.config.backends) == ((), None, ("web",))
+    assert (decisions.snapshot.members, decisions.config.backends) == ({}, ("web",))
     decisions.start_from([CLAIM], 0.0)
     decisions.begin(node(), 0.0)
     assert names(decisions.held(1.0).unknown) == {("web-1", 80)}
     assert decisions.held(UNSEEN_HOLD_TIME) == HeldServers()
 
 
+def release_of(backend, tags):
+    fact = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", tags)
+    return read_member(fact, 0.0, PlanConfig()).release_in(backend)
+
+
 def test_release_of_a_backend_is_that_of_its_service():
     tags = WEB | {"svc.api": "81", "rel.web": "v2"}
-    assert [release_of(backend, tags, PlanConfig()) for backend in ("web", "api")] == ["v2", ""]
+    assert [release_of(backend, tags) for backend in ("web", "api")] == ["v2", ""]
 
 
 @pytest.mark.parametrize("phase", Phase)
 def test_a_service_is_not_taken_for_the_role_of_its_host_during_its_deploy(phase):
     tags = held(phase, tags=BACKEND | {"svc.web": "81", "rel.web": "v2", "rel.@role": "v1"})
-    assert release_of("web", tags, PlanConfig()) == ("" if phase is Phase.FAILED else "v2")
+    assert release_of("web", tags) == ("" if phase is Phase.FAILED else "v2")
 
 
 def test_a_deploy_of_the_role_does_not_stop_a_drained_service_of_the_same_host():

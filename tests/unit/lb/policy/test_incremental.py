@@ -13,7 +13,7 @@ from lb.policy.plan import PlanConfig, Planner, Registration, make_plan
 from lb.policy.server_index import ServerIndex
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.tracked_server import MemberObservation
-from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration
+from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration, reported
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 
 HOST = "10.0.0.1"
@@ -45,8 +45,11 @@ inputs = st.builds(
     successors=st.dictionaries(st.tuples(members, st.just(HOST)), members, max_size=1),
     healths=st.sampled_from([dict.fromkeys(KEYS, health) for health in Health]),
     answering=st.frozensets(st.tuples(st.just(HOST), ports), max_size=2),
-    drained=st.dictionaries(members, st.just(1), max_size=1),
-    silent=st.frozensets(st.sampled_from(KEYS), max_size=1),
+    reported=st.builds(
+        reported,
+        st.dictionaries(members, st.just(1), max_size=1),
+        st.frozensets(st.sampled_from(KEYS), max_size=1),
+    ),
 )
 steps = st.tuples(st.lists(observations, max_size=4), inputs, st.sampled_from((0.1, 0.6, 6.0, 40.0)))
 

@@ -5,6 +5,7 @@ import pytest
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from lb.policy.health import Health
 from lb.policy.holds import holds_by_server
+from lb.policy.members import read_member
 from lb.policy.plan import MemberFact, PlanConfig
 from tests.unit.lb.policy.harness import ALIVE, LEAVING, Balancer, registration
 
@@ -18,9 +19,9 @@ def test_a_server_without_a_health_check_replaces_a_leaving_server_unless_it_is_
 
 
 @pytest.mark.parametrize(("strict_id", "other_id"), ["ab", "ba"])
-def test_the_strictest_of_two_holds_applies_to_a_server(strict_id, other_id):
+def test_the_strictest_of_two_holds_comes_last(strict_id, other_id):
     strict = Hold(strict_id, Kind.DEPLOY, Phase.RUNNING, 1, (Target("web"),))
     other = Hold(other_id, Kind.DRAIN, Phase.DRAINING, 1, (Target("web"),))
     fact = MemberFact("web-1", ALIVE, "10.0.0.1", with_holds({"svc.web": "1"}, [strict, other]))
     server = registration("web-1")
-    assert holds_by_server(fact, [server], PlanConfig()) == {server.key: strict}
+    assert holds_by_server(read_member(fact, 0.0, PlanConfig())) == {server.key: (other, strict)}

@@ -4,7 +4,8 @@ import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.rules import FIRST_CHECK_TIME, STALE_CHECK_TIME, DrainReason
+from lb.policy.rotation import Cause
+from lb.policy.rules import FIRST_CHECK_TIME, STALE_CHECK_TIME
 from lb.policy.server_set import NAME_CONFLICT_MEMORY, POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, registration
@@ -21,7 +22,7 @@ def test_leaving_server_is_drained_at_once_without_a_configuration_change():
     ((at, decision),) = lb.decisions
     assert at == lb.now
     assert (decision.changes, decision.settled_in) == ((), 0.0)
-    assert decision.draining == {("web-1", "web", ""): DrainReason.LEAVING}
+    assert decision.draining == {("web-1", "web", ""): Cause.LEAVING}
     (note,) = lb.set.notes(lb.inputs, lb.now)
     assert note.key == ("web-1", "web", "")
     assert lb.servers == ["web-1", "web-2"]

@@ -105,7 +105,8 @@ def test_server_that_the_operator_configured_keeps_its_name():
     ],
 )
 def test_invalid_registration_is_rejected_with_a_reason(given_, reason):
-    assert read_single(given_, CONFIG) == Rejection("a", reason)
+    rejection = read_single(given_, CONFIG)
+    assert (rejection.member, rejection.reason, rejection.service) == ("a", reason, "")
 
 
 def service(tags, host="10.0.0.1"):

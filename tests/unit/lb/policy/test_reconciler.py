@@ -20,7 +20,7 @@ from lb.policy.decision import Note, Topic
 from lb.policy.health import Health
 from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
 from lb.policy.reconciler import Reconciler
-from lb.policy.rules import DrainReason
+from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 from tests.unit.serf.harness import PORT, Rig, alive, host
@@ -107,9 +107,9 @@ def test_members_that_the_node_already_knows_are_added_at_the_start():
 
 def test_rejected_members_are_listed_with_the_reason():
     lb = reconciler(lambda _: None)
-    assert lb.refused() == {}
+    assert lb.snapshot.refused() == {}
     lb.begin(node(role="backend"), 0.0)
-    assert lb.refused() == {"lb-1": "no port tag (see --default-port)"}
+    assert lb.snapshot.refused() == {"lb-1": "no port tag (see --default-port)"}
 
 
 def test_missed_event_is_made_up_for_by_the_next_resync():
@@ -189,11 +189,13 @@ def test_operator_drained_and_unresponsive_servers_are_drained():
     lb.observe([MemberJoined(member()), MemberJoined(member("web-2", role="backend", port="81"))], 5.0)
     said = {WEB_1: Health.UP, ("web-2", "web", ""): Health.UP}
     lb.handle_timeout({}, 5.0)
-    lb.drained = {"web-1": 6}
-    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: DrainReason.DRAINED}
-    lb.drained, lb.silent = {}, frozenset({WEB_1})
+    assert lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
+    assert not lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
+    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: Cause.OPERATOR_DRAIN}
+    lb.exclude(Cause.OPERATOR_DRAIN, [])
+    lb.exclude(Cause.UNRESPONSIVE, [(WEB_1, None)])
     lb.handle_timeout(said, 7.0)
-    assert lb.draining == {WEB_1: DrainReason.SILENT}
+    assert lb.draining == {WEB_1: Cause.UNRESPONSIVE}
 
 
 def test_reconciler_has_no_members_before_the_node_runs():
@@ -217,7 +219,7 @@ def test_dry_run_predicts_the_next_step_without_taking_it():
 def test_plan_can_be_made_from_any_registrations():
     lb = reconciler()
     assert members(lb.plan_for([CLAIM])) == ["web-1"]
-    assert (members(lb.plan), lb.reserved_names) == ([], frozenset())
+    assert members(lb.plan) == []
 
 
 def crashed(*names, at=10.0):
@@ -261,19 +263,18 @@ def test_a_successor_is_alive_at_the_same_address_and_port():
     assert [(change.member, change.successor) for change in step.decision.changes] == [("n1", "web-9")]
 
 
-def test_services_of_a_member_are_those_that_it_advertises_for_this_balancer():
-    rig, lb = Rig(members=("a",)), reconciler()
-    assert lb.services_of("a") is None
-    lb.begin(rig.node, rig.now)
+def test_backends_of_a_member_are_those_that_it_advertises_for_this_balancer():
+    rig, lb = Rig(members=("a",)), reconciler(lambda _: None)
     for incarnation, (tags, services) in enumerate(
         [
             ({"role": "backend", "port": "80"}, {"web"}),
             ({"out.web": "80", "svc.api": "81"}, {"web"}),
             ({"role": "shop", "port": "80"}, set()),
-            ({"svc.web": "a typo"}, None),
+            ({"svc.web": "a typo"}, set()),
         ],
         2,
     ):
         rig.retag("a", incarnation, **tags)
-        assert lb.services_of("a") == services
-    assert lb.services_of("b") is None
+        lb.begin(rig.node, rig.now)
+        assert lb.snapshot.backends_of("a") == services
+    assert not lb.snapshot.backends_of("b")

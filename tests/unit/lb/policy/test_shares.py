@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from gossip.serf.members import MemberStatus
 from gossip.weights import Weight
-from lb.policy.plan import INVALID_WEIGHT, MemberFact, PlanConfig, Rejection, plan_members
+from lb.policy.plan import INVALID_WEIGHT, MemberFact, PlanConfig, Rejection, RejectionKind, plan_members
 from lb.policy.shares import haproxy_weights
 
 SHARES = st.integers(1, 10_000).map(lambda hundredths: Weight(hundredths / 100, is_share=True))
@@ -84,4 +84,4 @@ def test_weight_of_the_service_takes_precedence_over_the_weight_tag(server):
 def test_invalid_weight_is_reported_once_and_the_servers_stay():
     result = planned({"svc.web": "80 81", "weight.web": "lots"})
     assert [server.weight for server in result.plan.servers] == [100, 100]
-    assert result.rejections == (Rejection("m00", INVALID_WEIGHT, "web"),)
+    assert result.rejections == (Rejection("m00", INVALID_WEIGHT, "web", RejectionKind.WEIGHT),)

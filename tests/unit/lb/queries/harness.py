@@ -15,6 +15,7 @@ from lb.policy.plan import PlanConfig
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
+from lb.queries.hold_inquiry import Blockers
 from lb.queries.open_queries import MAX_WAIT, DrainQueries
 from tests.unit.serf.harness import Rig
 
@@ -38,7 +39,7 @@ class Balancer:
         )
         self.views = {}
         self._incarnations = dict.fromkeys(hosts, 1)
-        self.queries = DrainQueries(self.decisions, self.error_rates, self.now)
+        self.restart()
         for name, tags in hosts.items():
             self.retag(name, tags)
         self.wait(10.0)
@@ -52,6 +53,7 @@ class Balancer:
     def restart(self):
         """Forget everything that is not in the members' tags."""
         self.queries = DrainQueries(self.decisions, self.error_rates, self.now)
+        self.decisions.on_member = [self.queries.observe]
 
     def wait(self, seconds):
         self.rig.now += seconds
@@ -66,6 +68,10 @@ class Balancer:
         self.decisions.handle_timeout(healths, self.now)
         self.error_rates.observe(WorkerView(taken_at=self.now, servers=dict(self.views)))
 
+    def exclude(self, cause, *subjects):
+        self.decisions.exclude(cause, dict.fromkeys(subjects).items())
+        self.decide()
+
     # --- the hosts
 
     def tags(self, name):
@@ -74,7 +80,7 @@ class Balancer:
     def retag(self, name, tags):
         self._incarnations[name] += 1
         self.rig.retag(name, self._incarnations[name], **tags)
-        self.queries.observe([MemberUpdated(self.rig.node.member(name))], self.now)
+        self.decisions.observe([MemberUpdated(self.rig.node.member(name))], self.now)
         self.decide()
 
     def fail(self, name):
@@ -111,17 +117,17 @@ class Balancer:
         query = IncomingQuery(1, 1, query_name, payload, name, *address, 0, self.now + MAX_WAIT)
         self.queries.add(query, member, self.now)
 
-    def poll(self, times=1, blocker=""):
+    def poll(self, times=1, blocker="", fault=""):
         """Return the payloads of the responses after so many polls."""
-        polls = (self.queries.respond(self.views, self.now, blocker) for _ in range(times))
+        polls = (self.queries.respond(self.views, self.now, Blockers(blocker, fault)) for _ in range(times))
         return [response.payload for responses in polls for response in responses]
 
-    def ask(self, name, question, hold_id="x", targets=("web",), blocker="", **fields):
+    def ask(self, name, question, hold_id="x", targets=("web",), blocker="", fault="", **fields):
         request = HoldRequest(
             question, hold_id, tuple(Target(*text.split("=")) for text in targets), **fields
         )
         self.send(name, hold_query.NAME, hold_query.encode(request))
-        [payload] = self.poll(blocker=blocker)
+        [payload] = self.poll(blocker=blocker, fault=fault)
         return hold_query.decode(payload, Report)
 
     def turn(self, name, hold_id="x", targets=("web",), **fields):
@@ -135,5 +141,5 @@ class Balancer:
         return [self.ask(name, Question.DRAIN, hold_id, **fields) for _ in range(IDLE_POLLS)][-1]
 
     def stopped_releases(self):
-        snapshot = Snapshot(self.decisions, self.views, self.error_rates, self.now)
+        snapshot = Snapshot(self.decisions.snapshot, self.views, self.error_rates, self.now)
         return list(snapshot.backend("web").stopped_releases())

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest, Question, Verdict
 from gossip.drain.holds import Phase, Target
-from gossip.serf.effects import MemberLeft
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.messages import Alive
@@ -126,6 +125,7 @@ def test_a_running_deploy_is_confirmed_only_once_its_server_cannot_be_a_last_ser
     balancer.show("a", MAINTENANCE)
     assert balancer.drain("a").verdict is Verdict.YES
     balancer.decisions.draining = {}
+    balancer.decisions.begin(balancer.rig.node, balancer.now)  # publishes a new snapshot
     assert balancer.drain("a").verdict is Verdict.PENDING
 
 
@@ -158,7 +158,6 @@ def test_invalid_and_excess_queries_are_ignored(monkeypatch):
     balancer = Balancer()
     balancer.send("a", hold_query.NAME, b"{")
     balancer.send("a", "another query", b"")
-    balancer.queries.observe([MemberLeft(balancer.rig.node.member("a"))], balancer.now)
     assert balancer.queries.is_empty
     for name in "ab":
         balancer.send(name, hold_query.NAME, hold_query.encode(HoldRequest(Question.SERVERS, "x", ())))
@@ -219,6 +218,7 @@ def test_the_last_server_waits_only_if_another_one_may_be_about_to_return(event,
     balancer = Balancer(1, {"b": {}})
     if event == "another member left":
         balancer.rig.retag("b", 9, **WEB)  # too briefly to be configured
+        balancer.decisions.begin(balancer.rig.node, balancer.now)
         balancer.send("b", protocol.DRAIN, b"")
         assert balancer.poll() == [protocol.NOT_MINE]
         balancer.rig.retag("b", 10)

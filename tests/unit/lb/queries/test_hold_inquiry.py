@@ -7,6 +7,7 @@ from gossip.drain.hold_query import Counters, Question, Verdict, tags_digest
 from gossip.drain.holds import Kind, Phase
 from gossip.drain.protocol import HELD, NOT_MINE, UNUSED, USE, USED
 from lb.policy.health import Health
+from lb.policy.rotation import Cause
 from lb.policy.view import Check, CheckState, ServerName, Traffic
 from lb.queries.open_queries import MAX_WAIT
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
@@ -60,13 +61,15 @@ def test_a_server_that_gets_no_requests_yet_is_reported_with_the_reason(balancer
 
 def test_a_service_that_is_not_back_yet_is_unused(balancer):
     balancer.retag("a", {"out.web": "80", "svc.api": "81"})
-    assert use(balancer, "a", b"web") == UNUSED + b": its member is leaving"
+    assert (
+        use(balancer, "a", b"web")
+        == UNUSED + b": 'gossip drain' has drained it; run 'gossip undrain' on its host"
+    )
     assert use(balancer, "a", b"api") == USED
 
 
 def test_an_operators_drain_outlasts_a_deploy(balancer):
-    balancer.decisions.drained = {"a": 1}
-    balancer.decide()
+    balancer.exclude(Cause.OPERATOR_DRAIN, "a")
     assert use(balancer, "a", b"web").startswith(HELD)
 
 
@@ -126,7 +129,7 @@ def test_a_server_is_not_confirmed_while_its_check_fails_or_its_slow_start_lasts
 
 
 def test_a_server_that_responds_to_no_request_is_unhealthy(balancer):
-    balancer.decisions.silent = frozenset({("a", "web", "")})
+    balancer.exclude(Cause.UNRESPONSIVE, ("a", "web", ""))
     assert verdicts(balancer, (0, UP)) == [Verdict.UNHEALTHY]
 
 

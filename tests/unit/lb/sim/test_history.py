@@ -1,9 +1,8 @@
 """What counts as a swap, as an undone swap, and as a backend emptied by failures."""
 
 from gossip.serf.members import MemberStatus
-from lb.policy.decision import Change, Decision, Reason
+from lb.policy.decision import Change, Decision, PlanStep, Reason
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from lb.policy.reconciler import PlanStep
 from lb.sim.history import MemberProcess, SwapHistory
 
 CONFIG = PlanConfig(backends=("api", "web"))

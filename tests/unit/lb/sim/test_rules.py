@@ -3,9 +3,8 @@
 import pytest
 
 from gossip.sim.errors import InvariantViolationError
-from lb.policy.decision import Change, Decision, Reason
+from lb.policy.decision import Change, Decision, PlanStep, Reason
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from lb.policy.reconciler import PlanStep
 from lb.sim.change_invariants import LAST_SERVER, NOT_GOSSIP_ALONE, check_step
 
 

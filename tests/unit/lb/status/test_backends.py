@@ -34,7 +34,7 @@ from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
 from lb.status.outages import OutageKind, Outages
 from lb.status.releases import BackendReleases
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
-from lb.status.server_rows import DrainCause, drain_text
+from lb.status.server_rows import drain_text
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
@@ -215,7 +215,7 @@ def test_timeline_is_limited():
 
 
 def test_drain_in_progress_differs_from_a_finished_drain():
-    cause = DrainCause("by a deploy")
+    cause = "by a deploy"
     assert drain_text(cause, 1, 5) == "draining, 1 request left, by a deploy"
     assert drain_text(cause, 0, 3 * 3600) == "drained for 3 hours by a deploy"
 
