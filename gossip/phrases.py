@@ -1,7 +1,8 @@
-"""Counts, lists and durations as they appear in messages."""
+"""Counts, lists, durations and shortened texts as they appear in messages."""
 
 from collections.abc import Sequence
 
+_ELLIPSIS = "..."
 _UNITS = (("d", 86_400), ("h", 3600), ("min", 60))
 
 
@@ -28,3 +29,15 @@ def duration_text(seconds: float) -> str:
         if whole >= 2 * length:
             return f"{whole // length} {unit}"
     return f"{whole} s"
+
+
+def shortened(text: str, limit: int) -> str:
+    """Return `text` in at most `limit` characters. A longer text ends with a whole word and "..."."""
+    if len(text) <= limit:
+        return text
+    room = limit - len(_ELLIPSIS)
+    if room <= 0:
+        return ""
+    whole_words = text[: room + 1].rpartition(" ")[0].rstrip(" ,;:(")
+    has_long_word = 2 * len(whole_words) < room  # such as a path, whose beginning is worth showing
+    return (text[:room] if has_long_word else whole_words) + _ELLIPSIS

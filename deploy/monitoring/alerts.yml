@@ -4,9 +4,10 @@ groups:
   - name: gossip-traffic
     interval: 2s
     rules:
-      # These two rules need no `for`: gossip-lb has already ruled out stray errors.
+      # gossip-lb has already ruled out stray errors, so a short `for` is enough to ignore a single burst.
       - alert: GossipRequestsFailing
         expr: gossip_lb_backend_error_ratio and gossip_lb_backend_failing == 1
+        for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.backend }} fail at {{ $labels.instance }}"
@@ -14,6 +15,7 @@ groups:
 
       - alert: GossipServersFailing
         expr: gossip_lb_backend_failing_servers > 0 unless gossip_lb_backend_failing == 1
+        for: 15s
         labels: {severity: warning}
         annotations:
           summary: "Backend {{ $labels.backend }} at {{ $labels.instance }} has servers that fail requests: {{ $value }}"
@@ -40,7 +42,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A deploy failed or its process died, and its servers stay drained
-          description: Run `gossip status` on any member. It names the host and the command that puts it back.
+          description: Run `gossip status` on any member. It names the host and the release to roll back to.
 
       - alert: GossipReleaseStopped
         expr: max by (job, backend) (gossip_lb_backend_stopped_releases) > 0

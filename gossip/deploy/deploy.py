@@ -24,7 +24,9 @@ from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
 from gossip.drain.protocol import HOLD_VERSION
+from gossip.drain.releases import rollback_advice, rollback_release
 from gossip.drain.targets import endpoints
+from gossip.phrases import shortened
 
 VIEW_INTERVAL = 0.5
 """Seconds between two reads of the agent's tags while the command runs."""
@@ -58,6 +60,7 @@ class _Deploy:
         self._steps = steps
         self._host = steps.host
         self._has_started = False
+        self._rollback_release = ""  # what ran before this deploy, if that has a name
         self._listeners: dict[Target, object] = {}  # before the command
         self._untouched: set[Target] = set()  # known to run the same processes as before the command
         self._healthy: set[Target] = set()  # have passed the local check after the command
@@ -81,6 +84,8 @@ class _Deploy:
         steps = self._steps
         view = await steps.own.view()
         hold = await steps.new_hold(Kind.DEPLOY, Phase.CLAIMING)
+        earlier = rollback_release(hold, [view.me.tags])
+        self._rollback_release = earlier or rollback_release(hold, (each.tags for each in view.others))
         queue = Queue(steps, hold, view)
         steps.require_wanted = queue.require_wanted
         self._host.log(f"start: deploying {_subject(hold, steps.targets)} on {view.me.name}")
@@ -237,7 +242,7 @@ class _Deploy:
         with suppress(AgentLostError, Interrupted):  # the agent ends or fails an abandoned hold by itself
             if hold is None:
                 return await self._drained_by_others()
-            failed = hold.failed(str(error)[:MAX_REASON])
+            failed = hold.failed(shortened(str(error), MAX_REASON))
             if not self._has_started:
                 if error.result is Result.COMMAND_FAILED:
                     await self._cancel_waiting_deploys(failed)
@@ -285,8 +290,10 @@ class _Deploy:
         else:
             state = "stays drained"
         command = hold.end_command if hold is not None and not hold.is_in_progress else "gossip undrain"
-        return f"{error}. Changed, and not known to be healthy: {labels(drained)} {state}. " + (
-            f"Deploy a working release, or run '{command}'."
+        return (
+            f"{error}. Changed, and not known to be healthy: {labels(drained)} {state}. "
+            f"Next, {rollback_advice(self._rollback_release)}. "
+            f"If this release works after all, run '{command}'."
         )
 
 

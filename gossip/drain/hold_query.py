@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from gossip.drain import protocol
 from gossip.drain.holds import Target
+from gossip.phrases import shortened
 
 NAME = "lb-hold"
 MAX_PAYLOAD = 640
@@ -125,7 +126,7 @@ def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
     if message.counters and message.backends:  # the counters name the same backends
         return replace(message, backends=())
     if message.reason or message.warning:
-        return replace(message, reason=message.reason[: len(message.reason) // 2], warning="")
+        return replace(message, reason=shortened(message.reason, len(message.reason) // 2), warning="")
     if message.check_headers:
         return replace(message, check_headers=message.check_headers[:-1])
     return replace(message, backends=message.backends[:-1], counters=dict([*message.counters.items()][:-1]))

@@ -10,9 +10,10 @@ A deploy without a name removes that tag, because the service may then run anyth
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from gossip.drain.holds import RELEASE_SEPARATOR, Phase, Target, holds_in
+from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
 from gossip.errors import ConfigError
 
 RELEASE = "rel."
@@ -47,6 +48,23 @@ def releases_in(tags: Mapping[str, str]) -> dict[str, str]:
         if hold.phase is Phase.FAILED:
             names |= {target.service: hold.release for target in hold.targets}
     return {service: name for service, name in names.items() if _NAME.fullmatch(name)}
+
+
+def rollback_release(failed: Hold, members_tags: Iterable[Mapping[str, str]]) -> str:
+    """Return the release that most members run instead of the `failed` deploy's, or "" if there is none."""
+    services = {target.service for target in failed.targets}
+    counts: Counter[str] = Counter()
+    for tags in members_tags:
+        has_failed = any(hold.phase is Phase.FAILED for hold in holds_in(tags))
+        if not has_failed:
+            counts.update({name for service, name in releases_in(tags).items() if service in services})
+    del counts[failed.release]
+    return min(counts, key=lambda name: (-counts[name], name), default="")
+
+
+def rollback_advice(release: str) -> str:
+    """Return the next step after a failed deploy. `release` is the release to return to, or ""."""
+    return f"roll back by deploying {release or 'the previous release'} again, or deploy a fix"
 
 
 def release_tags(tags: Mapping[str, str]) -> dict[str, str]:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic
 
+from gossip.phrases import shortened
 from lb.haproxy.config.managed_block import locate_line
 from lb.haproxy.process.pidfd import open_pidfd
 
@@ -199,4 +200,5 @@ def _with_real_path(text: str, candidate: Path, shown_as: Path) -> str:
 
 def _for_display(line: str) -> str:
     """Return `line` for display: without HAProxy's prefix, printable, and limited in length."""
-    return "".join(c if c.isprintable() else "?" for c in _PREFIX.sub("", line))[:MAX_REASON_LENGTH]
+    text = "".join(c if c.isprintable() else "?" for c in _PREFIX.sub("", line))
+    return shortened(text, MAX_REASON_LENGTH)

@@ -33,6 +33,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.backoff import Backoff
+from gossip.phrases import shortened
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.config.parsed_config import ParsedConfig
@@ -170,7 +171,7 @@ class ConfigApplier:
             return
         self._render_status = SyncStatus()
         if self.desired is not None and self._is_queued:
-            reason = f"{self.desired.reason}; {desired.reason}"[:MAX_REASON_LENGTH]
+            reason = shortened(f"{self.desired.reason}; {desired.reason}", MAX_REASON_LENGTH)
             desired = DesiredConfig(desired.config, reason, max(desired.settled_in, self.desired.settled_in))
         self.desired, self._is_queued = desired, True
         self._wake.set()

@@ -100,7 +100,8 @@ def test_stray_errors_raise_no_alert_and_a_third_of_the_requests_failing_does(pr
         load.wait_for(2000)
         assert not prometheus.value('count_over_time(ALERTS{alertname=~"Gossip.*Failing"}[1h])')
         assert "requests are failing" not in site.balancers[0].log()
-        site.hosts[0].fail_requests(1)
+        for host in site.hosts:  # a single failing host would be ejected
+            host.fail_requests(1 / 3)
         start = time.monotonic()
         prometheus.wait_for("GossipRequestsFailing")
         show(f"GossipRequestsFailing fired after {time.monotonic() - start:.1f} s")

@@ -274,7 +274,7 @@ def test_a_release_that_does_not_start_stays_drained_with_its_name_and_the_reaso
     assert_failed(host, outcome, Result.UNHEALTHY, "web")
     assert "checking" not in host.events
     assert (host.tags["rel.web"], host.holds[0].reason) == ("v2", "web: refused after 120 s")
-    assert outcome.message.endswith("Deploy a working release, or run 'gossip undrain --service web'.")
+    assert outcome.message.endswith("works after all, run 'gossip undrain --service web'.")
 
 
 def test_the_reason_for_a_failure_gives_way_to_the_rollback():
@@ -297,6 +297,13 @@ def test_a_service_in_tcp_mode_gets_no_http_check_that_can_be_meant_for_another(
     host.reports |= dict.fromkeys(in_tcp_mode, replace(YES, is_tcp=True))
     assert host.run(check=("/health",)).result is Result.OK
     assert {(port, path) for (_, port), path, _ in host.probes} == {(80, "/health"), (81, path_for_api)}
+
+
+@pytest.mark.parametrize(("tags", "name"), [({"rel.web": "v1"}, "v1"), ({}, "the previous release")])
+def test_a_failed_deploy_advises_the_rollback_by_name(tags, name):
+    host = VirtualHost(WEB | tags)
+    host.exit_code = 1
+    assert f"Next, roll back by deploying {name} again" in host.run(hold_id=V2).message
 
 
 def test_a_failed_command_returns_only_untouched_services_that_are_ready():

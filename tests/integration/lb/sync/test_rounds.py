@@ -491,7 +491,7 @@ async def test_reasons_of_waiting_configurations_are_joined_up_to_a_limit(site: 
     applier = Rounds(site, target, SETTINGS).applier
     for reason in ("x", "y" * MAX_REASON_LENGTH):
         applier.want(desired(b"", reason))
-    assert applier.desired.reason == "x; ".ljust(MAX_REASON_LENGTH, "y")
+    assert applier.desired.reason == "x; ".ljust(MAX_REASON_LENGTH - 3, "y") + "..."
 
 
 class Failure:
