@@ -54,10 +54,12 @@ class Rounds:
         self.site = site
         self.target = target
         self.history: list[tuple[bytes, str, bool]] = []
+        self.after_record = lambda: None
         self.applier = ConfigApplier(target, settings, self._record, str)
 
     async def _record(self, config: ParsedConfig, reason: str, is_new: bool) -> int:
         self.history.append((config.content, reason, is_new))
+        self.after_record()
         return len(self.history)
 
     async def run(self) -> float:
@@ -358,14 +360,8 @@ async def test_edit_of_a_user_managed_file_is_not_undone_while_it_awaits_validat
 
 async def test_edit_that_is_accepted_during_a_round_is_not_overwritten_by_that_round(site) -> None:
     edit = with_global(site.content({"a": 1}), NEEDS_RELOAD)
-    async with rounds_of(site, is_user_managed=True) as rounds, trio.open_nursery() as nursery:
-
-        async def edit_after_the_update() -> None:
-            while len(rounds.history) < 2:
-                await trio.lowlevel.checkpoint()
-            rounds.edit(edit)
-
-        nursery.start_soon(edit_after_the_update)
+    async with rounds_of(site, is_user_managed=True) as rounds:
+        rounds.after_record = lambda: rounds.edit(edit)  # between the runtime update and the file's swap
         assert await rounds.apply(site.content({"a": 1, "b": 2})) == 0.0
         assert site.config.read_bytes() == edit
 
