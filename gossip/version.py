@@ -1,4 +1,4 @@
-"""The version of this build: the release, such as ``0.2.0``, and the build, as in ``0.2.0+1400.gd23dfb9``.
+"""The version of this build: the release, such as ``0.3.0``, and the build, as in ``0.3.0+1400.gd23dfb9``.
 
 A build from a Git repository adds the number of commits and the commit's hash. For pip and for dpkg, it sorts
 after the release's source archive, and after every earlier commit.
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-RELEASE = "0.2.0"
+RELEASE = "0.3.0"
 VERSION_FILE = "version.txt"
 """The file next to this module that stores the version in packages and images, which have no Git repository.
 """
