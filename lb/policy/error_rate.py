@@ -1,21 +1,36 @@
-"""The one error rate: how many of the responses that clients received were 5xx. No I/O.
+"""Counts how each server's attempts have ended, and what each backend's clients have received. No I/O.
 
 The load balancer's counters start again at each reload, and whenever a server is added anew. `ErrorRates`
-adds up their increases, so its counts never go back. The status, the metrics, the log and the soak of a
-deploy all read these counts, and `is_failing` is the only rule for "clearly failing".
+adds up their increases, so its counts never go back. The status, the metrics, the log and the deploys all
+read these counts.
 
-A backend's counts are exact. They include the 502, 503 and 504 that the load balancer generated, and the
-requests whose connection it closed without a response. A request that succeeded on a retry is a success. The
-errors that no server sent are assigned to the servers that left requests unanswered in the same interval. A
-503 for a request that found no server therefore counts only for the backend.
+A server is judged by its own counters, so it is never blamed for another server's errors. An attempt has
+failed if it got a 5xx, if the response was truncated, or if it ended without a response header. No counter
+shows the last case exactly. The attempts without a header are known, but some of them may still be in flight,
+and the requests in flight include downloads and WebSockets. The server's error counters, which are right
+within a factor of two, narrow the result down. An integration test compares the counts with a real
+HAProxy for each outcome.
+
+A backend's counts include the 502, 503 and 504 that the load balancer generated, and the requests whose
+connection it closed without a response. A request that succeeded on a retry is a success for the backend.
 """
 
 from collections import defaultdict, deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
+from msgspec.structs import astuple, replace
 
-from lb.policy.view import BackendView, Responses, ServerName, ServerView, Traffic, WorkerView
+from gossip.drain.comparison import NO_ATTEMPTS, is_clearly_worse
+from lb.policy.view import (
+    AttemptCounters,
+    BackendView,
+    Responses,
+    ServerName,
+    ServerView,
+    Traffic,
+    WorkerView,
+)
 
 WINDOW = 15.0
 """Seconds for which a response counts as recent. At 2 requests per second, that is 30 responses."""
@@ -24,14 +39,26 @@ BUCKET_TIME = 1.0
 MIN_ERRORS = 3
 """Fewer errors are strays, however few responses there are."""
 MIN_ERROR_SHARE = 0.05
+MIN_ABANDONED, MIN_ABANDONED_SHARE = 10, 0.9
+"""Clients cancel some requests, and many long polls. Only if they cancel nearly all is that a failure."""
 
 Subject = ServerName | str
 """A server, or a backend by its name."""
 
 
 def is_failing(responses: Responses) -> bool:
-    """Return whether a clear share of `responses` are errors."""
-    return responses.errors >= MIN_ERRORS and responses.errors >= MIN_ERROR_SHARE * responses.total
+    """Return whether clients notice a fault: a clear share of errors, or hardly any response."""
+    has_errors = responses.errors >= max(MIN_ERRORS, MIN_ERROR_SHARE * responses.total)
+    requests = responses.total + responses.abandoned
+    is_abandoned = responses.abandoned >= max(MIN_ABANDONED, MIN_ABANDONED_SHARE * requests)
+    return has_errors or is_abandoned
+
+
+class _Open(Struct, frozen=True, gc=False):
+    """Upper bounds on a server's requests in flight."""
+
+    waiting: int = 0  # for their response header
+    tunnels: int = 0  # WebSockets, which may end with an abort
 
 
 class _Bucket(Struct, frozen=True, gc=False):
@@ -47,6 +74,7 @@ class ErrorRates:
 
     def __init__(self) -> None:
         self._view: WorkerView | None = None
+        self._open: dict[ServerName, _Open] = {}
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
 
@@ -56,12 +84,14 @@ class ErrorRates:
         if previous is None or (view.servers is previous.servers and view.backends is previous.backends):
             return
         if view.identity != previous.identity:
-            previous = WorkerView()
-        for subject, increase in _received(previous, view):
-            if increase.total:
+            previous, self._open = WorkerView(), {}
+        for subject, increase in self._received(previous, view):
+            if increase != Responses():
                 self._add(subject, increase, view.taken_at)
         for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
             del self._totals[subject], self._buckets[subject]
+        for name in self._open.keys() - view.servers.keys():
+            del self._open[name]
         # A deploy passes through maintenance. The next release must not be blamed for earlier errors.
         for name, server in view.servers.items():
             if server.traffic is Traffic.MAINTENANCE and name in self._buckets:
@@ -74,7 +104,46 @@ class ErrorRates:
     def recent(self, subject: Subject, now: float) -> Responses:
         """Return the responses of the last `WINDOW` seconds."""
         buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
-        return sum((each.responses for each in buckets if each.at > now - WINDOW), Responses())
+        recent = sum((each.responses for each in buckets if each.at > now - WINDOW), Responses())
+        # The header of a truncated response may be older than the window.
+        return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
+
+    def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
+        """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
+        recent = {name: self.recent(name, now) for name in servers if name in self._buckets}
+        of_all = sum((each.attempts for each in recent.values()), NO_ATTEMPTS)
+        failing = set()
+        for name, responses in recent.items():
+            own = responses.attempts
+            peers = of_all - own
+            is_worse = peers.total > 0 and is_clearly_worse(own, peers)
+            if is_worse or (own.mostly_fail and is_failing(responses)):
+                failing.add(name)
+        return failing
+
+    def _received(self, before: WorkerView, after: WorkerView) -> Iterator[tuple[Subject, Responses]]:
+        """Yield the counts of each server and backend between the two views."""
+        backends = {
+            name: _backend_increase(before.backends.get(name), each) for name, each in after.backends.items()
+        }
+        ends: dict[str, list[_Ends]] = defaultdict(list)
+        for name, server in after.servers.items():
+            previous = before.servers.get(name, _NEW_SERVER)
+            if _counters(server) == _counters(previous):
+                continue
+            if server.attempts.started < previous.attempts.started or (server.responses or 0) < (
+                previous.responses or 0
+            ):
+                previous, self._open[name] = _NEW_SERVER, _Open()  # the counters have started again
+            if server.responses is None:
+                continue
+            closed = backends.get(name.backend, BackendView()).unanswered
+            ended = _ends(previous, server, self._open.get(name, _Open()), closed)
+            self._open[name] = ended.still_open
+            ends[name.backend].append(ended)
+            yield name, ended.responses
+        for backend, increase in backends.items():
+            yield backend, _of_backend(increase, ends[backend])
 
     def _add(self, subject: Subject, increase: Responses, now: float) -> None:
         self._totals[subject] = self.total(subject) + increase
@@ -87,45 +156,64 @@ class ErrorRates:
             buckets.append(_Bucket(now, increase))
 
 
-class _Increase(Struct, frozen=True, gc=False):
-    """By how much the counters of a server or backend have grown."""
+class _Ends(Struct, frozen=True, gc=False):
+    """The attempts of one server that have ended between two views."""
 
-    responses: Responses = Responses()
-    unanswered: int = 0
-
-
-def _received(before: WorkerView, after: WorkerView) -> Iterator[tuple[Subject, Responses]]:
-    """Yield what the clients of each server and backend received between the two views."""
-    active: dict[str, dict[ServerName, _Increase]] = defaultdict(dict)
-    for name, server in after.servers.items():
-        if increase := _increase(before.servers.get(name), server):
-            active[name.backend][name] = increase
-    for backend in active.keys() | after.backends.keys():
-        increase = _increase(before.backends.get(backend), after.backends.get(backend, BackendView()))
-        yield from _assign_errors(backend, increase or _Increase(), active[backend])
+    responses: Responses
+    lost: int  # the errors without a response header
+    truncated: int
+    still_open: _Open
 
 
-def _increase(before: ServerView | BackendView | None, after: ServerView | BackendView) -> _Increase | None:
-    """Return None if no request has ended."""
-    if before is None or (after.responses or 0) < (before.responses or 0):
+_NEW_SERVER = ServerView(Traffic.ACTIVE, responses=0)
+
+
+def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:
+    return server.responses, server.requests, server.attempts
+
+
+def _ends(before: ServerView, after: ServerView, was_open: _Open, closed: int) -> _Ends:
+    """Return how a server's attempts have ended. `closed` is the increase of `BackendView.unanswered`."""
+    pairs = zip(astuple(after.attempts), astuple(before.attempts), strict=True)
+    new = AttemptCounters(*(max(0, now - earlier) for now, earlier in pairs))
+    headers = (after.responses or 0) - (before.responses or 0)
+    errors = max(0, after.errors - before.errors)
+
+    without_header = max(0, was_open.waiting + new.started - headers - new.retried)
+    at_least = (new.faults - new.server_aborts - new.retried + 1) // 2
+    at_most = new.faults + new.client_aborts + closed
+    ended = min(max(0, without_header - after.requests, at_least), at_most, without_header)
+    abandoned = min(ended, new.client_aborts)
+    lost = ended - abandoned
+
+    # An abort before the header closes the client's connection, and is already among the lost attempts.
+    late_aborts = max(0, new.server_aborts - min(lost, closed))
+    tunnels = was_open.tunnels + new.informational
+    truncated = max(0, late_aborts - tunnels)
+    still_open = _Open(
+        waiting=min(without_header - ended, after.requests),
+        tunnels=min(max(0, tunnels - late_aborts), after.requests),
+    )
+    responses = Responses(headers + lost, errors + lost + truncated, new.retried, abandoned)
+    return _Ends(responses, lost, truncated, still_open)
+
+
+def _backend_increase(before: BackendView | None, after: BackendView) -> BackendView:
+    if before is None or after.responses < before.responses:
         before = BackendView()  # the counters have started again
-    responses = (after.responses or 0) - (before.responses or 0)
-    unanswered = max(0, after.unanswered - before.unanswered)
-    if not (responses or unanswered):
-        return None
-    return _Increase(Responses(responses, max(0, after.errors - before.errors)), unanswered)
+    return BackendView(
+        after.responses - before.responses,
+        max(0, after.errors - before.errors),
+        max(0, after.unanswered - before.unanswered),
+    )
 
 
-def _assign_errors(
-    name: str, backend: _Increase, servers: Mapping[ServerName, _Increase]
-) -> Iterator[tuple[Subject, Responses]]:
-    """Yield the responses of one backend and of its `servers`, including the errors that no server sent."""
+def _of_backend(increase: BackendView, servers: list[_Ends]) -> Responses:
+    """Return what the clients of a backend have received."""
     # A rule in the configuration can close a connection too, before the request reaches a server.
-    closed = min(backend.unanswered, sum(each.unanswered for each in servers.values()))
-    received = backend.responses + Responses(closed, closed)
-    yield name, received
-    unassigned = max(0, received.errors - sum(each.responses.errors for each in servers.values()))
-    for server, each in sorted(servers.items(), key=lambda item: -item[1].unanswered):
-        failed = min(unassigned, each.unanswered)
-        unassigned -= failed
-        yield server, each.responses + Responses(failed, failed)
+    closed = min(increase.unanswered, sum(each.lost for each in servers))
+    truncated = sum(each.truncated for each in servers)
+    abandoned = sum(each.responses.abandoned for each in servers)
+    # The load balancer counts an abandoned request as a response.
+    sent = max(increase.responses - abandoned, increase.errors)
+    return Responses(sent + closed, increase.errors + closed + truncated, abandoned=abandoned)

@@ -9,6 +9,7 @@ from enum import Enum, StrEnum, auto
 
 from msgspec import Struct
 
+from gossip.drain.comparison import Attempts
 from lb.policy.health import Health
 
 FULL_WEIGHT = 100
@@ -107,6 +108,17 @@ class Check(Struct, frozen=True, gc=False):
         return self.state is CheckState.PASSED and 300 <= (self.http_status or 0) < 400
 
 
+class AttemptCounters(Struct, frozen=True, gc=False):
+    """How a server's attempts to serve a request have begun and ended. Each retry is a new attempt."""
+
+    started: int = 0
+    retried: int = 0  # failed, and followed by another attempt
+    informational: int = 0  # 1xx responses, such as the start of a WebSocket
+    faults: int = 0  # a connection or response error adds 0, 1 or 2, also if it is retried or an abort
+    server_aborts: int = 0  # before or after the response header
+    client_aborts: int = 0  # before or after the response header; each adds 1 or 2
+
+
 class ServerView(Struct, frozen=True, gc=False):
     """One server at one moment.
 
@@ -123,7 +135,7 @@ class ServerView(Struct, frozen=True, gc=False):
     requests: int = 0  # in flight or queued
     responses: int | None = None  # None if they are not counted, as in TCP mode
     errors: int = 0  # the 5xx among `responses`
-    unanswered: int = 0  # requests without a response; an estimate that is too high and may decrease
+    attempts: AttemptCounters = AttemptCounters()
     status: str = ""  # the load balancer's own words, such as ``UP 1/3``; for display only
     unchanged_for: int = 0  # seconds since the server last went up or down
     is_backup: bool = False
@@ -154,16 +166,34 @@ class ServerView(Struct, frozen=True, gc=False):
 
 
 class Responses(Struct, frozen=True, gc=False):
-    """A number of responses that clients received, and the 5xx among them."""
+    """The responses that clients received, and the attempts that have ended without one."""
 
     total: int = 0
-    errors: int = 0
+    errors: int = 0  # the 5xx, closed connections and truncated responses among `total`
+    retried: int = 0  # failed attempts that a retry has hidden from the client
+    abandoned: int = 0  # requests that the client cancelled before the response began
 
     def __add__(self, other: "Responses") -> "Responses":
-        return Responses(self.total + other.total, self.errors + other.errors)
+        return Responses(
+            self.total + other.total,
+            self.errors + other.errors,
+            self.retried + other.retried,
+            self.abandoned + other.abandoned,
+        )
 
     def __sub__(self, other: "Responses") -> "Responses":
-        return Responses(self.total - other.total, self.errors - other.errors)
+        return Responses(
+            self.total - other.total,
+            self.errors - other.errors,
+            self.retried - other.retried,
+            self.abandoned - other.abandoned,
+        )
+
+    @property
+    def attempts(self) -> Attempts:
+        """All attempts, and those that did not end well."""
+        without_response = self.retried + self.abandoned
+        return Attempts(self.total + without_response, min(self.errors, self.total) + without_response)
 
 
 class BackendView(Struct, frozen=True, gc=False):

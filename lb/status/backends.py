@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
-from lb.policy.error_rate import MIN_ERRORS, WINDOW, is_failing
+from lb.policy.error_rate import WINDOW, is_failing
 from lb.policy.view import CheckState, Responses, Traffic
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class BackendHealth(Struct, frozen=True):
 
     Attributes:
         recent: the responses that clients have received recently. None for a TCP service.
-        failing: the servers at which a clear share of the recent requests has failed, sorted by name.
+        failing: the servers that are clearly worse than the others or mostly fail, sorted by name.
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
     """
@@ -88,7 +88,13 @@ class BackendHealth(Struct, frozen=True):
         return HealthLine(Severity.OK, f"{self.name}: {count}")
 
     def _error_text(self) -> str:
-        parts = [f"{percent(error_ratio(self.recent or Responses()))} of recent requests failed"]
+        recent = self.recent or Responses()
+        if recent.abandoned > recent.total:
+            parts = [f"clients gave up on {percent(recent.attempts.failure_rate)} of recent requests"]
+        elif recent.errors:
+            parts = [f"{percent(error_ratio(recent))} of recent requests failed"]
+        else:
+            parts = ["requests are retried or cancelled"]
         if self.failing:
             parts.append(f"at {named(self.failing)}")
         if self.down:
@@ -127,7 +133,7 @@ class BackendJudge:
         self, name: str, servers: Servers, now: float, *, is_http: bool, is_in_maintenance: bool
     ) -> BackendHealth:
         recent = self._recent(name, servers, now)
-        failing = self._failing(servers, now) if recent.errors >= MIN_ERRORS else set()
+        failing = self._rates.failing(servers, now)
         states = Counter(server.traffic for server in servers.values())
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
         serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
@@ -152,11 +158,6 @@ class BackendJudge:
         if now < self._maintenance_seen.get(backend, -math.inf) + MAINTENANCE_TAIL:
             return sum((self._rates.recent(name, now) for name in servers), Responses())
         return self._rates.recent(backend, now)
-
-    def _failing(self, servers: Servers, now: float) -> set[ServerName]:
-        # The totals are much cheaper to read, and rule out most servers of a large backend.
-        suspects = (name for name in servers if self._rates.total(name).errors >= MIN_ERRORS)
-        return {name for name in suspects if is_failing(self._rates.recent(name, now))}
 
 
 def shares(servers: Servers) -> dict[ServerName, float]:

@@ -5,9 +5,8 @@ so is a backup server that is not in use. A server in slow start does get reques
 effective weight, but never to 0.
 
 A backend's ``hrsp_*`` columns count the responses that clients received, and a server's count those that the
-server sent. No column says reliably on which server a request failed. ``eresp`` also counts attempts that
-succeeded elsewhere, HAProxy 3.4 counts some failures twice in it, and 2.6 leaves others out. So the requests
-without a response are derived from the number of all requests (``stot``).
+server sent. No column counts exactly the attempts that have failed on a server. ``eresp`` counts some
+failures twice and leaves others out, depending on the version. `lb.policy.error_rate` combines the columns.
 """
 
 import csv
@@ -23,7 +22,16 @@ from msgspec.structs import replace
 from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.policy.health import Health
-from lb.policy.view import FULL_WEIGHT, BackendView, Check, CheckState, ServerName, ServerView, Traffic
+from lb.policy.view import (
+    FULL_WEIGHT,
+    AttemptCounters,
+    BackendView,
+    Check,
+    CheckState,
+    ServerName,
+    ServerView,
+    Traffic,
+)
 
 COMMAND = "show stat -1 6 -1"
 """Requests the rows of all backends and all servers."""
@@ -43,9 +51,8 @@ _OPTIONAL_COLUMNS = (
     "bck",
     "throttle",
     "cookie",
-    "stot",
-    "wredis",
 )
+_ATTEMPT_COLUMNS = ("stot", "wretr", "wredis", "hrsp_1xx", "econ", "eresp", "srv_abrt", "cli_abrt")
 _CHECK_COLUMNS = ("check_status", "check_code", "last_chk")
 _RESPONSE_COLUMNS = ("hrsp_5xx", "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_other")
 _IN_PROGRESS = "* "
@@ -83,7 +90,7 @@ async def parse(table: str) -> tuple[dict[ServerName, ServerView], dict[str, Bac
     backends = {row.name.backend: row.view for row in rows if row.is_backend}
     _choose_backups(servers, backends)
     return servers, {
-        name: BackendView(each.responses, each.errors, each.unanswered)
+        name: BackendView(each.responses, each.errors, each.attempts.started - each.responses - each.requests)
         for name, each in backends.items()
         if each.responses is not None
     }
@@ -98,21 +105,17 @@ def _parse_rows(table: str) -> Iterator[_Row]:
     try:
         required = itemgetter(*(index_of[column] for column in _REQUIRED_COLUMNS))
         # Each row gets an empty last cell, which stands for the columns that this HAProxy does not have.
-        optional, check_cells, response_cells = (
+        optional, check_cells, response_cells, attempt_cells = (
             itemgetter(*(index_of.get(column, -1) for column in columns))
-            for columns in (_OPTIONAL_COLUMNS, _CHECK_COLUMNS, _RESPONSE_COLUMNS)
+            for columns in (_OPTIONAL_COLUMNS, _CHECK_COLUMNS, _RESPONSE_COLUMNS, _ATTEMPT_COLUMNS)
         )
         for cells in csv.reader(chain((first,), lines)):
             cells.append("")
             backend, server, status, sessions = required(cells)
-            kind, age, queued, address, weight, backup, throttle, cookie, total, redispatched = optional(
-                cells
-            )
+            kind, age, queued, address, weight, backup, throttle, cookie = optional(cells)
             is_backend, has_weight = kind == _BACKEND_TYPE, weight != "0"
             traffic, health, check = _interpret(status, has_weight, *check_cells(cells))
-            moved_on = "" if is_backend else redispatched  # a backend counts a retried request only once
             counts = response_cells(cells)
-            responses, errors, unanswered = _count(counts, total, sessions, moved_on)
             view = ServerView(
                 traffic,
                 health,
@@ -121,9 +124,9 @@ def _parse_rows(table: str) -> Iterator[_Row]:
                 weight=int(weight or 1),
                 slow_start=int(throttle or FULL_WEIGHT),
                 requests=int(sessions) + int(queued or 0),
-                responses=responses,
-                errors=errors,
-                unanswered=unanswered,
+                responses=sum(map(int, filter(None, counts))) if any(counts) else None,
+                errors=int(counts[0] or 0),
+                attempts=_attempts(attempt_cells(cells)),
                 status=status,
                 unchanged_for=int(age or 0),
                 is_backup=backup == "1",
@@ -136,12 +139,14 @@ def _parse_rows(table: str) -> Iterator[_Row]:
         raise HAProxyError(f"haproxy's response to 'show stat' is not a table: {table[:80]!r}") from None
 
 
-def _count(responses: tuple[str, ...], requests: str, *excused: str) -> tuple[int | None, int, int]:
-    """Return the responses, the 5xx among them, and the `requests` that neither got one nor are `excused`."""
-    if not any(responses):  # in TCP mode
-        return None, 0, 0
-    total = sum(map(int, filter(None, responses)))
-    return total, int(responses[0] or 0), int(requests or 0) - total - sum(map(int, filter(None, excused)))
+@lru_cache(maxsize=MAX_CACHED_STATES)  # on a large site, many servers are idle
+def _attempts(cells: tuple[str, ...]) -> AttemptCounters:
+    started, retries, redispatches, informational, no_connection, no_response, by_server, by_client = (
+        int(cell or 0) for cell in cells
+    )
+    # A retry adds to one of the two columns, or to both.
+    retried = max(retries, redispatches)
+    return AttemptCounters(started, retried, informational, no_connection + no_response, by_server, by_client)
 
 
 @lru_cache(maxsize=MAX_CACHED_STATES)  # most servers are in the same few states

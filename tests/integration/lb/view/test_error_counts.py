@@ -8,6 +8,7 @@ from http.client import HTTPConnection
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from lb.policy.view import Responses, ServerName
 from tests.integration.lb.haproxy.custom_config import configuration
@@ -36,6 +37,13 @@ async def misbehave(stream: trio.SocketStream) -> None:
             await trio.sleep_forever()
         elif path == b"garbage":
             await stream.send_all(b"garbage\r\n\r\n")
+        elif path == b"truncate":
+            await stream.send_all(b"HTTP/1.1 200 X\r\ncontent-length: 9\r\n\r\nab")
+            await trio.sleep(0.1)
+        elif path == b"upgrade":
+            await stream.send_all(b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n")
+            await trio.sleep(0.1)
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         elif path.isdigit():
             await stream.send_all(b"HTTP/1.1 %s X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n" % path)
 
@@ -65,6 +73,9 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
         await observer.view()
         return rates.total("web").total >= expected.total
 
+    def received() -> Responses:
+        return replace(rates.total(BAD) + rates.total(GOOD), retried=0)
+
     async with web_servers("good") as ports, trio.open_nursery() as nursery:
         [listener] = await nursery.start(partial(trio.serve_tcp, misbehave, 0, host=HOST))
         ports["bad"] = listener.socket.getsockname()[1]
@@ -78,12 +89,62 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
                     expected += Responses(sent.total(), sent[True])
                     failures[request, is_reused] = sent[True]
                     await eventually_async(is_counted)
-                    assert rates.total("web") == rates.total(BAD) + rates.total(GOOD) == expected, request
+                    assert rates.total("web") == received() == expected, request
                     assert rates.total(GOOD).errors == 0, request
             await site.haproxy.runtime.set_health((BAD, GOOD), "down")
             await trio.to_thread.run_sync(partial(send, site.port, "GET /200", is_reused=False))
             expected += Responses(2, 2)
             await eventually_async(is_counted)
-            assert rates.total("web") == expected == rates.total(BAD) + rates.total(GOOD) + Responses(2, 2)
+            assert rates.total("web") == expected == received() + Responses(2, 2)
         nursery.cancel_scope.cancel()
     assert {request for (request, _), count in failures.items() if not count} == {"GET /close", "GET /reset"}
+
+
+OUTCOMES = {
+    # request: (what the server counts, what the backend counts). `Responses` names the four numbers.
+    "GET /404": ((1, 0), (1, 0)),
+    "GET /500": ((1, 1), (1, 1)),
+    "GET /close": ((0, 0, 1), (1, 0)),
+    "POST /close": ((1, 1), (1, 1)),
+    "POST /reset": ((1, 1), (1, 1)),
+    "GET /truncate": ((1, 1), (1, 1)),
+    "GET /upgrade": ((1, 0), (1, 0)),
+    "PUT /hang": ((0, 0, 0, 1), (0, 0, 0, 1)),
+}
+
+
+async def test_each_outcome_is_counted_for_its_server_and_its_backend(site: HAProxySite) -> None:
+    observer = site.haproxy.observer
+    rates, found = observer.error_rates, {}
+    options = (*OPTIONS[:3], "http-request disable-l7-retry unless METH_GET")
+
+    async def has_reached(started: int, requests: int) -> bool:
+        servers = (await observer.view()).servers
+        in_flight = sum(each.requests for each in servers.values())
+        return servers[BAD].attempts.started == started and in_flight == requests
+
+    async with web_servers("good") as ports, trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, misbehave, 0, host=HOST))
+        ports["bad"] = listener.socket.getsockname()[1]
+        async with site.running(configuration(site, ports, {"bad": "", "good": ""}, options)):
+            await observer.view()
+            for number, request in enumerate(OUTCOMES, 1):
+                await site.haproxy.runtime.set_health((GOOD,), "up" if request == "GET /close" else "down")
+                before = rates.total(BAD), rates.total("web")
+                header = "content-length: 9" if "hang" in request else "connection: upgrade\r\nupgrade: x"
+                for _ in range(2):  # the other server may get the first request
+                    async with await trio.open_tcp_stream(HOST, site.port) as client:
+                        await client.send_all(f"{request} HTTP/1.1\r\nhost: x\r\n{header}\r\n\r\n".encode())
+                        if "hang" in request:
+                            await eventually_async(partial(has_reached, number, 1))
+                        else:
+                            await client.receive_some()
+                            if (await observer.view()).servers[BAD].attempts.started < number:
+                                before = before[0], before[1] + Responses(1)
+                                continue
+                            await eventually_async(partial(has_reached, number, 0))
+                    break
+                await eventually_async(partial(has_reached, number, 0))
+                found[request] = rates.total(BAD) - before[0], rates.total("web") - before[1]
+        nursery.cancel_scope.cancel()
+    assert found == {request: tuple(Responses(*each) for each in row) for request, row in OUTCOMES.items()}
