@@ -1,7 +1,8 @@
 """Runs the real gossip-lb and HAProxy in front of a given number of servers.
 
-Each host announces up to 50 ports. Two further HAProxy processes play the applications of all hosts. The
-*fragile* application serves two hosts in five, so killing it takes 40% of the servers down.
+Each host announces up to 50 ports and one of two named releases. Two further HAProxy processes play the
+applications of all hosts. The *fragile* application serves two hosts in five, so killing it takes 40% of the
+servers down.
 
 A site must run in its own network and PID namespaces, because it never stops its processes.
 """
@@ -63,7 +64,7 @@ class Site:
             first = FRAGILE_PORTS if _is_fragile(number) else STABLE_PORTS
             ports = " ".join(map(str, range(first, first + self._server_count(number))))
             backend = number * self._ports_per_host // SERVERS_PER_BACKEND
-            self._hosts.set_tags(number, {f"svc.b{backend}": ports})
+            self._hosts.set_tags(number, {f"svc.b{backend}": ports, f"rel.b{backend}": f"v{number % 2}"})
         for spare in range(SPARE_HOSTS):
             self._hosts.set_tags(self._host_count + spare, {})
         self._wait_for(lambda: self._count_active() == self._size, "all servers to be UP")
