@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import trio
 from msgspec import to_builtins
+from msgspec.structs import asdict
 
 from gossip.agent.http.message import Request, Response, as_json, as_long_json, error_response
 from gossip.errors import ConfigError
@@ -16,6 +17,8 @@ from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest
 from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import PolicyPhase
 from lb.state_files.directory import SwapError
+from lb.status.model import BalancerStatus, CommandStatus, Digests, Frozen
+from lb.status.reporter import as_json_fields
 
 if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
@@ -65,21 +68,23 @@ class QueryHandlers:
         """Return the content of ``/v1/lb``, and the digests of haproxy.cfg, the worker and the plan."""
         status = await self._reporter.read()
         digests = await self._digests()
-        frozen = to_builtins(self._applier.freeze)
-        verdict = self._verdict(status, digests)
-        drained = sorted(self._controller.decisions.drained_members)
-        return await as_long_json(
-            {**status, "verdict": verdict, "digests": digests, "frozen": frozen, "drained": drained}
+        freeze = self._applier.freeze
+        response = CommandStatus(
+            **asdict(status),
+            verdict=self._verdict(status, digests),
+            digests=digests,
+            frozen=None if freeze is None else Frozen(freeze.since, freeze.reason),
+            drained=tuple(sorted(self._controller.decisions.drained_members)),
         )
+        return await as_long_json(await as_json_fields(response))
 
-    async def _digests(self) -> dict[str, str]:
-        """Return the three digests. A digest that is not available is ""."""
+    async def _digests(self) -> Digests:
         content, desired = await self._read_file(), self._applier.desired
-        return {
-            "file": file_digest(content) if content else "",
-            "worker": await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE),
-            "plan": file_digest(desired.content) if desired else "",
-        }
+        return Digests(
+            file=file_digest(content) if content else "",
+            worker=await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE),
+            plan=file_digest(desired.content) if desired else "",
+        )
 
     async def _read_file(self) -> bytes:
         try:
@@ -97,17 +102,16 @@ class QueryHandlers:
         """Return whether the worker runs `config`. haproxy.cfg has it earlier if the reload is delayed."""
         return await self._running(config.digest_variable) == file_digest(config.content)
 
-    def _verdict(self, status: dict[str, object], digests: dict[str, str]) -> str:
+    def _verdict(self, status: BalancerStatus, digests: Digests) -> str:
         if self._applier.freeze is not None:
             return HELD
         is_held = self._applier.status.blocker is Blocker.EXTERNAL_CHANGE
-        if status["phase"] in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or is_held:
+        if status.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or is_held:
             return HELD
-        if status["problem"] or not digests["worker"]:
+        if status.problem or not digests.worker:
             return BROKEN
-        backends = cast("list[dict[str, object]]", status["backends"])
-        only_fail = [each for each in backends if each["is_failing"] and not each["working"]]
-        return HELD if status["unserved"] or only_fail else OK
+        only_fail = [each for each in status.backends if each.is_failing and not each.working]
+        return HELD if status.unserved or only_fail else OK
 
     async def _plan(self, _request: Request) -> Response:
         """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""

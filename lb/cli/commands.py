@@ -61,11 +61,11 @@ def _socket_flags() -> Iterable[click.Parameter]:
 @lb_config_option
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Show how clients are served: each backend's errors and servers, deploys, drains and certificates."""
-    from lb.cli.format_status import format_status
+    from lb.cli.format_status import format_status, read_status
 
     response = _show(
         "/v1/status",
-        lambda response: format_status(response, time.time()),
+        lambda response: format_status(read_status(response), time.time()),
         output_format,
         lb_config_file,
         flags,

@@ -82,7 +82,10 @@ def _results(member: str, outcome: dict[str, Any], *, is_drain: bool) -> list[tu
 
 def _traffic_warnings(response: dict[str, Any]) -> list[str]:
     texts = [f"no requests for {_names(group)}: {_reason(group)}" for group in response.get("idle", ())]
-    return [*(line for text in texts for line in paragraph(text)), *backend_warnings(response)]
+    warnings = backend_warnings(
+        response.get("statistics_error", ""), response.get("unserved", ()), response.get("on_backup", ())
+    )
+    return [*(line for text in texts for line in paragraph(text)), *warnings]
 
 
 def _reason(group: dict[str, Any]) -> str:

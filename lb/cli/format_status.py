@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from textwrap import TextWrapper
 from time import localtime, strftime
-from typing import Any
+
+import msgspec
+from msgspec.structs import asdict
 
 from gossip.cli.hold_format import hold_texts
-from gossip.drain.health_query import percent
+from gossip.drain.health_query import Severity, percent
+from gossip.errors import CommandFailedError
 from gossip.escape import one_line, printable
 from gossip.ipc.overview_bodies import HoldOverview
+from lb.status.model import BackendRow, ChangeRow, CommandStatus, ServerRow
 
 WIDTH = 80
 MAX_NAME = 18
@@ -26,18 +30,32 @@ REDIRECT_ADVICE = (
 )
 
 
-def format_status(response: dict[str, Any], now: float) -> str:
+def read_status(response: object) -> CommandStatus:
+    """Return the status in a decoded response, which an older or a newer gossip-lb may have sent.
+
+    Raises:
+        CommandFailedError: the response is not a status.
+    """
+    try:
+        return msgspec.convert(response, CommandStatus)
+    except msgspec.ValidationError as error:
+        raise CommandFailedError(
+            f"cannot read the status of the running gossip-lb ({error}); to see it, add --format json"
+        ) from None
+
+
+def format_status(status: CommandStatus, now: float) -> str:
     """Return the load balancer's status as text. `now` is in seconds since 1970."""
     lines = [
-        *_headline(response),
-        *backend_warnings(response),
-        *_state(response, now),
-        *_backends(response, now),
+        *_headline(status),
+        *backend_warnings(status.statistics_error, status.unserved, status.on_backup),
+        *_state(status, now),
+        *_backends(status, now),
     ]
     for title, section in (
-        ("deploys and drains", _holds(response, now)),
-        ("certificates", _certificates(response)),
-        ("last changes", _timeline(response)),
+        ("deploys and drains", _holds(status, now)),
+        ("certificates", _certificates(status)),
+        ("last changes", _timeline(status)),
     ):
         lines += ["", title, *section] if section else []
     return "\n".join(lines)
@@ -79,58 +97,61 @@ def without_repeats(reason: str) -> str:
     return reason if len(unique) == len(events) else ", ".join(unique)
 
 
-def _headline(response: dict[str, Any]) -> list[str]:
+def _headline(status: CommandStatus) -> list[str]:
     """Return the first line. It says OK only if the exit code is 0, too."""
-    if "headline" not in response:  # the running gossip-lb is older than this command
+    if not status.headline:  # the running gossip-lb is older than this command
         return []
-    severity = response["severity"]
-    if severity == "ok" and response["verdict"] != "ok":
-        severity = "warning"
-    return paragraph(f"{severity.upper()}: {response['headline']}")
+    severity = status.severity
+    if severity is Severity.OK and status.verdict != "ok":
+        severity = Severity.WARNING
+    return paragraph(f"{severity.upper()}: {status.headline}")
 
 
-def _backends(response: dict[str, Any], now: float) -> list[str]:
+def _backends(status: CommandStatus, now: float) -> list[str]:
     """Return a section for each backend, with the worst backend first."""
-    servers: dict[str, list[dict[str, Any]]] = {}
-    for server in response["servers"]:
-        servers.setdefault(server["backend"], []).append(server)
+    servers: dict[str, list[ServerRow]] = {}
+    for server in status.servers:
+        servers.setdefault(server.backend, []).append(server)
     lines: list[str] = []
-    for backend in response.get("backends") or [{"name": name, "summary": name} for name in servers]:
-        lines += ["", *paragraph(f"backend {backend['summary']}")]
-        facts = [*_backend_facts(backend, now), *_releases(response, backend["name"])]
+    for backend in status.backends:
+        lines += ["", *paragraph(f"backend {backend.summary}")]
+        facts = [*_backend_facts(backend, now), *_releases(status, backend.name)]
         lines += [line for text in facts for line in paragraph(text, "  ", "    ")]
-        if rows := servers.get(backend["name"]):
+        if rows := servers.get(backend.name):
             lines += _table(rows, now)
+    if not status.backends:  # the running gossip-lb is older than this command
+        for name, rows in servers.items():
+            lines += ["", *paragraph(f"backend {name}"), *_table(rows, now)]
     return lines
 
 
-def _backend_facts(backend: dict[str, Any], now: float) -> Iterator[str]:
-    if routes := backend.get("routes"):
+def _backend_facts(backend: BackendRow, now: float) -> Iterator[str]:
+    if routes := backend.routes:
         yield f"routes: {', '.join(routes)}"
-    if backend.get("is_tcp"):
+    if backend.is_tcp:
         yield "TCP service: HAProxy counts sessions, but no errors"
-    if responses := backend.get("recent_responses"):
-        rate, errors = backend["responses_per_second"], backend["recent_errors"]
+    if responses := backend.recent_responses:
+        rate, errors = backend.responses_per_second, backend.recent_errors
         yield f"{rate:g} responses/s; {errors} of the last {responses} had status 5xx"
-    if since := backend.get("failing_since"):
+    if since := backend.failing_since:
         yield f"failing for {age(since, now)}"
-    if backend.get("is_in_maintenance"):
+    if backend.is_in_maintenance:
         yield "clients get the maintenance page; to end that, remove 'maintenance' from lb.toml and reload"
-    if backend.get("has_only_redirects"):
+    if backend.has_only_redirects:
         yield REDIRECT_ADVICE
 
 
-def _releases(response: dict[str, Any], backend: str) -> Iterator[str]:
-    yield from (each["text"] for each in response.get("releases", ()) if each["backend"] == backend)
-    for each in response.get("stopped_releases", ()):
-        if each["backend"] == backend:
-            yield f"{each['text']}; deploy another release there, or override with 'gossip deploy --force'"
+def _releases(status: CommandStatus, backend: str) -> Iterator[str]:
+    yield from (each.text for each in status.releases if each.backend == backend)
+    for each in status.stopped_releases:
+        if each.backend == backend:
+            yield f"{each.text}; deploy another release there, or override with 'gossip deploy --force'"
 
 
-def _holds(response: dict[str, Any], now: float) -> list[str]:
+def _holds(status: CommandStatus, now: float) -> list[str]:
     lines: list[str] = []
-    for fields in response.get("holds", ()):
-        hold = HoldOverview(**{name: fields[name] for name in fields.keys() & HoldOverview.__annotations__})
+    for row in status.holds:
+        hold = HoldOverview(**{name: getattr(row, name) for name in HoldOverview.__annotations__})
         what, how = hold_texts(hold, int(now * MILLISECONDS))
         lines += [
             *paragraph(what, "  ", "    "),
@@ -139,108 +160,103 @@ def _holds(response: dict[str, Any], now: float) -> list[str]:
     return lines
 
 
-def _certificates(response: dict[str, Any]) -> list[str]:
-    if not (report := response.get("certificates")):
+def _certificates(status: CommandStatus) -> list[str]:
+    if not (report := status.certificates):
         return []
     texts = [
-        *(f"PROBLEM: {problem}" for problem in report["problems"]),
-        *(f"NO CERTIFICATE: {host} has a route, but no certificate" for host in report["uncovered_hosts"]),
-        *(f"{', '.join(each['names'])}: {each['text']}" for each in report["certificates"]),
+        *(f"PROBLEM: {problem}" for problem in report.problems),
+        *(f"NO CERTIFICATE: {host} has a route, but no certificate" for host in report.uncovered_hosts),
+        *(f"{', '.join(each.names)}: {each.text}" for each in report.certificates),
     ]
     return [line for text in texts or ["none"] for line in paragraph(text, "  ", "    ")]
 
 
-def _state(response: dict[str, Any], now: float) -> list[str]:
-    phase = response["phase"] or "starting"
-    lines = [f"state: {phase} for {age(response['since'], now)}"]
-    if frozen := response["frozen"]:
-        text = (
-            f"FROZEN for {age(frozen['since'], now)}: {frozen['reason']}; run 'gossip-lb unfreeze' to resume"
-        )
+def _state(status: CommandStatus, now: float) -> list[str]:
+    phase = status.phase or "starting"
+    lines = [f"state: {phase} for {age(status.since, now)}"]
+    if frozen := status.frozen:
+        text = f"FROZEN for {age(frozen.since, now)}: {frozen.reason}; run 'gossip-lb unfreeze' to resume"
         lines = [*paragraph(text), *lines]
     for title, text in (
-        ("waiting for", response["waits_for"]),
-        ("what to do", response["remedy"]),
-        (_problem_title(response, now), response["problem"]),
-        ("requests to a hung host may fail", response.get("obstacle", "")),
-        ("advice", response.get("advice", "")),
+        ("waiting for", status.waits_for),
+        ("what to do", status.remedy),
+        (_problem_title(status, now), status.problem),
+        ("requests to a hung host may fail", status.obstacle),
+        ("advice", status.advice),
     ):
         lines += paragraph(f"{title}: {text}") if text else []
-    for name, reason in response.get("refused", {}).items():
+    for name, reason in status.refused.items():
         lines += paragraph(f"not added from {name}: {reason}")
-    for name, since in response.get("drifted", {}).items():
+    for name, since in status.drifted.items():
         lines += paragraph(
             f"DRIFT: {name} has had a different server list for {age(since, now)}; "
             f"run 'gossip-lb status' on {name}"
         )
-    for name, since in response.get("failed_balancers", {}).items():
+    for name, since in status.failed_balancers.items():
         lines += paragraph(
             f"LOAD BALANCER FAILED: {name}, {age(since, now)} ago; "
             f"if it is gone for good, run: {shlex.join(('gossip', 'force-leave', name))}"
         )
-    present = {server["member"] for server in response["servers"]}
-    if absent := [name for name in response["drained"] if name not in present]:
+    present = {server.member for server in status.servers}
+    if absent := [name for name in status.drained if name not in present]:
         lines += paragraph(f"drained by an operator, and currently not in HAProxy: {', '.join(absent)}")
-    return [*lines, *_configuration(response)]
+    return [*lines, *_configuration(status)]
 
 
-def _problem_title(response: dict[str, Any], now: float) -> str:
-    since = response.get("problem_since")
+def _problem_title(status: CommandStatus, now: float) -> str:
+    since = status.problem_since
     return f"problem for {age(since, now)}" if since else "problem"
 
 
-def backend_warnings(response: dict[str, Any]) -> list[str]:
+def backend_warnings(statistics_error: str, unserved: Sequence[str], on_backup: Sequence[str]) -> list[str]:
     """Return a warning for each backend in which no active server gets requests."""
-    if error := response.get("statistics_error"):
-        return paragraph(f"UNKNOWN: cannot read the state of the servers from HAProxy: {error}")
+    if statistics_error:
+        return paragraph(f"UNKNOWN: cannot read the state of the servers from HAProxy: {statistics_error}")
     warnings = [
-        *(
-            f"NO SERVER: no request to backend {name} can be answered"
-            for name in response.get("unserved", ())
-        ),
-        *(f"BACKUP ONLY: backend {name} uses its backup servers" for name in response.get("on_backup", ())),
+        *(f"NO SERVER: no request to backend {name} can be answered" for name in unserved),
+        *(f"BACKUP ONLY: backend {name} uses its backup servers" for name in on_backup),
     ]
     return [line for warning in warnings for line in paragraph(warning)]
 
 
-def _configuration(response: dict[str, Any]) -> list[str]:
+def _configuration(status: CommandStatus) -> list[str]:
     """Return whether HAProxy runs the desired configuration."""
-    digests = response["digests"]
-    if len(set(digests.values())) == 1 and digests["plan"]:
+    digests = status.digests
+    if len(set(asdict(digests).values())) == 1 and digests.plan:
         # With a problem, the digests are those of the last configuration that could be rendered.
-        which = "an earlier" if response["problem"] else "the desired"
-        return [f"HAProxy runs {which} configuration ({digests['plan'][:12]})"]
-    shown = ", ".join(f"{name} {digest[:12] or 'none'}" for name, digest in digests.items())
-    if response["problem"] or response["frozen"] or not digests["worker"]:
+        which = "an earlier" if status.problem else "the desired"
+        return [f"HAProxy runs {which} configuration ({digests.plan[:12]})"]
+    shown = ", ".join(f"{name} {digest[:12] or 'none'}" for name, digest in asdict(digests).items())
+    if status.problem or status.frozen or not digests.worker:
         return paragraph(f"CONFIGURATION DIFFERS: {shown}")
     return paragraph(f"a change is being applied: {shown}")
 
 
-def _table(servers: list[dict[str, Any]], now: float) -> list[str]:
+def _table(servers: list[ServerRow], now: float) -> list[str]:
     rows = [TITLES, *(_cells(server, now) for server in servers)]
     widths = [
         max(len(row[column]) for row in rows if len(row[0]) <= MAX_NAME) for column in range(len(TITLES))
     ]
-    is_mixed = len({server.get("release") for server in servers}) > 1
+    is_mixed = len({server.release for server in servers}) > 1
     notes = ["NOTE", *(_note(server, with_release=is_mixed) for server in servers)]
     return [line for row, note in zip(rows, notes, strict=True) for line in _row(row, widths, note)]
 
 
-def _note(server: dict[str, Any], *, with_release: bool) -> str:
-    detail: str = server.get("detail", "; ".join(server["notes"]))
-    if not with_release or not server["release"]:
+def _note(server: ServerRow, *, with_release: bool) -> str:
+    detail = server.detail or "; ".join(server.notes)  # an older gossip-lb sends only notes
+    if not with_release or not server.release:
         return detail
-    return "; ".join(filter(None, (f"release {server['release']}", detail)))
+    return "; ".join(filter(None, (f"release {server.release}", detail)))
 
 
-def _cells(server: dict[str, Any], now: float) -> tuple[str, ...]:
-    sessions = "?" if server["sessions"] is None else str(server["sessions"])
-    since = age(server["since"], now) if server["since"] else "?"
-    name = server["member"] + (f":{server['instance']}" if server.get("instance") else "")
-    weight = "?" if server.get("weight") is None else str(server["weight"])
-    share = f"{server['share']:.3g}%" if server.get("share") else "-"
-    errors = percent(server["error_ratio"]) if server.get("recent_responses") else "-"
-    return printable(name), server["gossip"], server["haproxy"] or "?", weight, share, sessions, errors, since
+def _cells(server: ServerRow, now: float) -> tuple[str, ...]:
+    sessions = "?" if server.sessions is None else str(server.sessions)
+    since = age(server.since, now) if server.since else "?"
+    name = server.member + (f":{server.instance}" if server.instance else "")
+    weight = "?" if server.weight is None else str(server.weight)
+    share = f"{server.share:.3g}%" if server.share else "-"
+    errors = percent(server.error_ratio or 0.0) if server.recent_responses else "-"
+    return printable(name), server.gossip, server.haproxy or "?", weight, share, sessions, errors, since
 
 
 def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
@@ -255,25 +271,25 @@ def _row(cells: tuple[str, ...], widths: list[int], note: str) -> list[str]:
     return [*first, line.rstrip(), *paragraph(note, "      ", "      ")]
 
 
-def _timeline(response: dict[str, Any]) -> list[str]:
+def _timeline(status: CommandStatus) -> list[str]:
     """Return the latest changes of the server list, of the servers' states and of holds, newest first."""
     events = [
-        *((change["at"], _change(change)) for change in response["changes"]),
+        *((change.at, _change(change)) for change in status.changes),
         *(
             (
-                event["at"],
-                f"{event['server']} {event['text']}" + (f": {event['reason']}" if event["reason"] else ""),
+                event.at,
+                f"{event.server} {event.text}" + (f": {event.reason}" if event.reason else ""),
             )
-            for event in response.get("server_events", ())
+            for event in status.server_events
         ),
-        *((event["at"], f"{event['member']} {event['text']}") for event in response.get("hold_events", ())),
+        *((event.at, f"{event.member} {event.text}") for event in status.hold_events),
     ]
     latest = sorted(events, key=lambda event: -event[0])[:MAX_CHANGES]
     return [line for at, text in latest for line in paragraph(f"{clock(at)} {text}", "  ", "    ")]
 
 
-def _change(change: dict[str, Any]) -> str:
-    successor = f" by {change['successor']}" if change["successor"] else ""
-    reporters = f", reported by {', '.join(change['said_by'])}" if change["said_by"] else ""
-    reason = "" if change["reason"] == change["what"] else f": {change['reason']}"
-    return f"{change['server']} {change['what']}{reason}{successor}{reporters}"
+def _change(change: ChangeRow) -> str:
+    successor = f" by {change.successor}" if change.successor else ""
+    reporters = f", reported by {', '.join(change.said_by)}" if change.said_by else ""
+    reason = "" if change.reason == change.what else f": {change.reason}"
+    return f"{change.server} {change.what}{reason}{successor}{reporters}"

@@ -330,7 +330,7 @@ class Daemon:
         """Add the load balancer to the agent's dashboard, API and metrics, if the agent serves them."""
         if agent.site is not None:
             reporter = self._control_plane_of(agent).reporter
-            agent.site.add("lb", reporter.read, reporter.collect)
+            agent.site.add("lb", reporter.read_json, reporter.collect)
 
     async def serve_commands(self, agent: Agent) -> None:
         """Answer operators on the control socket, and other members by gossip."""

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from msgspec import Struct
-
 from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
 from lb.status.backends import counted
+from lb.status.model import CertificateReport, Expiry
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -23,36 +22,19 @@ SHORT_LIVED_WARNING = 1 / 6
 """A short-lived certificate is a warning only when less than this fraction of its lifetime is left."""
 
 
-class Expiry(Struct, frozen=True):
-    """When the certificate for `names` expires. `not_after` is in milliseconds since 1970."""
-
-    names: tuple[str, ...]
-    not_after: int
-    days_left: int  # rounded down, so it is negative as soon as the certificate has expired
-    severity: Severity
-    text: str
-
-
-class CertificateReport(Struct, frozen=True):
-    """The served certificates in order of expiry, problems with their files, and hosts that lack one."""
-
-    certificates: tuple[Expiry, ...]
-    problems: tuple[str, ...]
-    uncovered_hosts: tuple[str, ...]
-
-    def warnings(self) -> list[HealthLine]:
-        """Return what the headline should say about the certificates."""
-        lines = [
-            HealthLine(each.severity, f"certificate for {_first_name(each.names)} {each.text}")
-            for each in self.certificates
-            if each.severity is not Severity.OK
-        ]
-        if self.uncovered_hosts:
-            hosts = counted(len(self.uncovered_hosts), "host")
-            lines.append(HealthLine(Severity.WARNING, f"{hosts} without a certificate"))
-        if self.problems:
-            lines.append(HealthLine(Severity.WARNING, counted(len(self.problems), "certificate problem")))
-        return lines
+def certificate_warnings(report: CertificateReport) -> list[HealthLine]:
+    """Return what the headline should say about the certificates."""
+    lines = [
+        HealthLine(each.severity, f"certificate for {_first_name(each.names)} {each.text}")
+        for each in report.certificates
+        if each.severity is not Severity.OK
+    ]
+    if report.uncovered_hosts:
+        hosts = counted(len(report.uncovered_hosts), "host")
+        lines.append(HealthLine(Severity.WARNING, f"{hosts} without a certificate"))
+    if report.problems:
+        lines.append(HealthLine(Severity.WARNING, counted(len(report.problems), "certificate problem")))
+    return lines
 
 
 def certificate_report(found: CertificateSet, routes: Iterable[str], now: float) -> CertificateReport:

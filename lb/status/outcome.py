@@ -164,9 +164,13 @@ class Outcomes:
             for name, row in rows.items()
             if name.backend in backends and (row.is_down or row.is_drained)
         }
-        overview = await self._overview.read()
-        warnings = {key: overview[key] for key in ("unserved", "on_backup", "statistics_error")}
-        return {"idle": msgspec.to_builtins(_grouped(idle)), **warnings}
+        status = await self._overview.read()
+        return {
+            "idle": msgspec.to_builtins(_grouped(idle)),
+            "unserved": status.unserved,
+            "on_backup": status.on_backup,
+            "statistics_error": status.statistics_error,
+        }
 
     async def _settled_servers(self, backends: Callable[[], Collection[str]]) -> Servers:
         """Return the servers once nothing in `backends` is about to change, or after `SETTLE_TIMEOUT`.

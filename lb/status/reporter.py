@@ -14,7 +14,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 import trio
-from msgspec import to_builtins
+from msgspec import convert, to_builtins
+from msgspec.structs import replace
 
 from gossip.agent.batches import collect_in_batches
 from gossip.agent.diagnosis.explain import WallClock, duration
@@ -39,13 +40,24 @@ from lb.policy.decision import PolicyPhase
 from lb.policy.error_rate import WINDOW
 from lb.policy.view import WorkerView
 from lb.status.backends import BackendHealth, BackendJudge, headline, named
-from lb.status.certificates import CertificateReport, certificate_metrics, certificate_report
+from lb.status.certificates import certificate_metrics, certificate_report, certificate_warnings
 from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
+from lb.status.model import (
+    BackendRow,
+    BalancerStatus,
+    CertificateReport,
+    ChangeRow,
+    HoldEventRow,
+    HoldRow,
+    ReleasesRow,
+    ServerEventRow,
+    StoppedReleaseRow,
+)
 from lb.status.outages import OutageEvent, OutageKind, Outages
 from lb.status.recent_changes import ChangeHistory
 from lb.status.releases import BackendReleases, count_releases, has_deploys, stopped_line
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
-from lb.status.server_rows import ServerRows, error_fields
+from lb.status.server_rows import ServerRows, recent_errors
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence, Set
@@ -124,36 +136,36 @@ class StatusReporter:
             with suppress(LocalProtocolError):  # the query has expired, and the client will repeat it
                 self._queries.respond(query, encode_health(lines))
 
-    async def read(self) -> dict[str, object]:
-        """Return the status, as ``/v1/lb`` serves it."""
+    async def read(self) -> BalancerStatus:
+        """Return the status."""
         view, error = await self._view()
-        clock = WallClock(trio.current_time(), time.time())
+        decisions, clock = self._controller.decisions, WallClock(trio.current_time(), time.time())
         rows = self._rows(view)
         planned = await offload(len(view.servers), rows.all_servers)
         backends = await self._backends(view)
         servers = await collect_in_batches(map(rows.row, planned))
-        refused = await offload(len(servers), self._controller.decisions.refused)
         releases, stopped = await self._releases(view)
         severity, text = NO_STATISTICS if error else headline(backends, self._other_problems(stopped))
         has_begun = bool(view.servers or self._controller.state)
-        return {
-            "severity": severity.value,
-            "headline": text,
-            "backends": [self._backend_row(backend, clock, is_known=not error) for backend in backends],
-            "releases": [{**each._asdict(), "text": each.text} for each in releases],
-            "stopped_releases": [{**each._asdict(), "text": stopped_line(each).text} for each in stopped],
-            "holds": [as_json_object(hold) for hold in self._hold_rows()],
-            "certificates": to_builtins(self._certificates()),
-            **self._state_fields(clock),
-            "unserved": sorted(each.name for each in backends if each.is_unserved and has_begun),
-            "on_backup": sorted(each.name for each in backends if each.is_on_backup),
-            "statistics_error": error,
-            "refused": refused,
-            "servers": servers,
-            "changes": [_change_row(change, clock) for change in self._changes.latest],
-            "server_events": [_event_row(event, clock) for event in self._servers.events.copy()],
-            "hold_events": [as_json_object(event) for event in self._holds.events(clock.moment)],
-        }
+        return replace(
+            self._own_state(clock),
+            severity=severity,
+            headline=text,
+            backends=tuple(self._backend_row(backend, clock, is_known=not error) for backend in backends),
+            releases=tuple(ReleasesRow(*each, each.text) for each in releases),
+            stopped_releases=tuple(StoppedReleaseRow(*each, stopped_line(each).text) for each in stopped),
+            holds=tuple(convert(as_json_object(hold), HoldRow) for hold in self._hold_rows()),
+            certificates=self._certificates(),
+            unserved=tuple(sorted(each.name for each in backends if each.is_unserved and has_begun)),
+            on_backup=tuple(sorted(each.name for each in backends if each.is_on_backup)),
+            statistics_error=error,
+            refused=decisions.refused(),
+            servers=tuple(servers),
+        )
+
+    async def read_json(self) -> dict[str, object]:
+        """Return the status, as ``/v1/lb`` serves it."""
+        return await as_json_fields(await self.read())
 
     async def collect(self) -> list[Family]:
         """Return the metrics."""
@@ -172,29 +184,35 @@ class StatusReporter:
         has_fault, drifted = bool(self._applier.status.fault(now)), len(self._sources.drifted())
         return families + sync_metrics(has_fault=has_fault, drifted=drifted, swaps=self._applier.swaps)
 
-    def _state_fields(self, clock: WallClock) -> dict[str, object]:
-        """Return the keys of the status that describe the load balancer itself."""
+    def _own_state(self, clock: WallClock) -> BalancerStatus:
+        """Return the part of the status that needs no view of HAProxy."""
         controller, sync = self._controller, self._applier.status
         state = controller.decisions.state
         waits_for, remedy = waits_and_remedies(state)
         problem = sync.fault(trio.current_time())
-        return {
-            "phase": str(state.phase) if controller.state else "",
-            "since": clock.moment(controller.state_since),
-            "waits_for": waits_for,
-            "remedy": remedy,
-            "problem": problem,
-            "problem_since": clock.moment(sync.since) if problem and sync.since is not None else None,
-            "frozen_because": str(self._applier.freeze or ""),
-            "obstacle": self._sources.failover_blocker() or "",
-            "advice": self._sources.advice(),
-            "drifted": {name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
-            "failed_balancers": {
+        return BalancerStatus(
+            phase=str(state.phase) if controller.state else "",
+            since=clock.moment(controller.state_since),
+            waits_for=waits_for,
+            remedy=remedy,
+            problem=problem,
+            problem_since=clock.moment(sync.since) if problem and sync.since is not None else None,
+            frozen_because=str(self._applier.freeze or ""),
+            obstacle=self._sources.failover_blocker() or "",
+            advice=self._sources.advice(),
+            drifted={name: clock.moment(since) for name, since in sorted(self._sources.drifted().items())},
+            failed_balancers={
                 name: clock.moment(member.changed_at)
                 for name in sorted(self._sources.failed_balancers())
                 if (member := self._node.member(name)) is not None
             },
-        }
+            servers=(),
+            changes=tuple(_change_row(change, clock) for change in self._changes.latest),
+            server_events=tuple(_event_row(event, clock) for event in self._servers.events.copy()),
+            hold_events=tuple(
+                convert(as_json_object(event), HoldEventRow) for event in self._holds.events(clock.moment)
+            ),
+        )
 
     def _other_problems(self, stopped: Sequence[StoppedRelease]) -> list[HealthLine]:
         """Return the problems that are not about the servers of one backend."""
@@ -214,32 +232,37 @@ class StatusReporter:
         texts += [f"{name} has a different server list" for name in sorted(self._sources.drifted())]
         certificates = self._certificates()
         return [HealthLine(Severity.WARNING, text) for text in texts] + (
-            certificates.warnings() if certificates else []
+            certificate_warnings(certificates) if certificates else []
         )
 
-    def _backend_row(self, backend: BackendHealth, clock: WallClock, *, is_known: bool) -> dict[str, object]:
+    def _backend_row(self, backend: BackendHealth, clock: WallClock, *, is_known: bool) -> BackendRow:
         severity, text = backend.line if is_known else (Severity.UNKNOWN, f"{backend.name}: health unknown")
         recent, since = backend.recent, self._outages.since(backend.name)
-        return {
-            "name": backend.name,
-            "severity": severity.value,
-            "summary": text,
-            "servers": backend.servers,
-            "healthy": backend.healthy,
-            "drained": backend.drained,
-            "down": backend.down,
-            "serving": backend.serving,
-            "working": backend.working,
-            "routes": sorted(route for route, name in self._sources.routes().items() if name == backend.name),
-            "responses_per_second": None if recent is None else round(recent.total / WINDOW, 1),
-            "errors_per_second": None if recent is None else round(recent.errors / WINDOW, 1),
-            **error_fields(recent),
-            "failing_servers": backend.failing,
-            "failing_since": None if since is None or severity is Severity.OK else clock.moment(since),
-            "is_tcp": backend.recent is None and backend.servers > 0,
-            "is_in_maintenance": backend.is_in_maintenance,
-            "has_only_redirects": backend.has_only_redirects,
-        }
+        errors = recent_errors(recent)
+        routes = (route for route, name in self._sources.routes().items() if name == backend.name)
+        return BackendRow(
+            name=backend.name,
+            severity=severity,
+            summary=text,
+            servers=backend.servers,
+            healthy=backend.healthy,
+            drained=backend.drained,
+            down=backend.down,
+            serving=backend.serving,
+            working=backend.working,
+            routes=tuple(sorted(routes)),
+            responses_per_second=None if recent is None else round(recent.total / WINDOW, 1),
+            errors_per_second=None if recent is None else round(recent.errors / WINDOW, 1),
+            recent_responses=errors.responses,
+            recent_errors=errors.errors,
+            error_ratio=errors.ratio,
+            is_failing=errors.is_failing,
+            failing_servers=backend.failing,
+            failing_since=None if since is None or severity is Severity.OK else clock.moment(since),
+            is_tcp=backend.recent is None and backend.servers > 0,
+            is_in_maintenance=backend.is_in_maintenance,
+            has_only_redirects=backend.has_only_redirects,
+        )
 
     def _receive(self, query: IncomingQuery) -> None:
         if query.name in (HEALTH, HOST_HEALTH):
@@ -352,6 +375,13 @@ class StatusReporter:
         return None if found is None else certificate_report(found, self._sources.routes(), time.time())
 
 
+async def as_json_fields(status: BalancerStatus) -> dict[str, object]:
+    """Convert `status` for `as_long_json`, without blocking the event loop if it has many servers."""
+    fields: dict[str, object] = to_builtins(replace(status, servers=()))
+    fields["servers"] = await collect_in_batches(map(to_builtins, status.servers))
+    return fields
+
+
 def _log_outage(outage: OutageEvent, now: float) -> None:
     extra: dict[str, object] = {"event": "lb.outage", "backend": outage.backend.name}
     if outage.kind is OutageKind.ENDED:
@@ -364,25 +394,25 @@ def _log_outage(outage: OutageEvent, now: float) -> None:
         log.warning("requests are failing", extra=extra)
 
 
-def _change_row(change: PastChange, clock: WallClock) -> dict[str, object]:
+def _change_row(change: PastChange, clock: WallClock) -> ChangeRow:
     details = change.details
-    return {
-        "at": clock.moment(change.at),
-        "server": change.server,
-        "member": details.change.member,
-        "what": change.what,
-        "reason": str(details.change.reason),
-        "successor": details.change.successor,
-        "said_by": list(details.said_by),
-        "after": duration(details.seconds),
-    }
+    return ChangeRow(
+        at=clock.moment(change.at),
+        server=change.server,
+        member=details.change.member,
+        what=change.what,
+        reason=str(details.change.reason),
+        successor=details.change.successor,
+        said_by=details.said_by,
+        after=duration(details.seconds),
+    )
 
 
-def _event_row(event: ServerEvent, clock: WallClock) -> dict[str, object]:
-    return {
-        "at": clock.moment(event.at),
-        "server": str(event.server),
-        "state": event.state.value,
-        "text": event.text,
-        "reason": event.reason,
-    }
+def _event_row(event: ServerEvent, clock: WallClock) -> ServerEventRow:
+    return ServerEventRow(
+        at=clock.moment(event.at),
+        server=str(event.server),
+        state=event.state.value,
+        text=event.text,
+        reason=event.reason,
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from operator import attrgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
@@ -17,6 +17,7 @@ from lb.policy.rotation import Cause
 from lb.policy.rules import WaitReason
 from lb.policy.view import FULL_WEIGHT, Responses, Traffic
 from lb.status.backends import counted, error_ratio, shares
+from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
 
 if TYPE_CHECKING:
@@ -81,31 +82,35 @@ class ServerRows:
         ]
         return sorted((*plan.servers, *unplanned), key=attrgetter("backend", "name"))
 
-    def row(self, server: Server) -> dict[str, object]:
+    def row(self, server: Server) -> ServerRow:
         """Return one entry of ``servers`` in the status."""
         member, view = self._decisions.members.get(server.member), self._servers.get(server.full_name)
         status = "none" if member is None else member.status.name.lower()
         changes = [] if member is None else [self._clock.moment(member.changed_at)]
         changes += [] if view is None else [self._clock.now - duration(view.unchanged_for)]
-        return {
-            "backend": server.backend,
-            "name": server.name,
-            "member": server.member,
-            "instance": server.instance,
-            "address": server.address if server.host else "",
-            "release": self._release(server),
-            "gossip": "suspected" if self._node.is_suspect(server.member) else status,
-            "haproxy": view.status if view else "",
-            "traffic": view.traffic.value if view else "",
-            "gets_requests": view is not None and view.traffic.gets_requests,
-            "sessions": view.requests if view else None,
-            "weight": view.weight if view else None,
-            "share": self._shares.get(server.full_name, 0.0),
-            **error_fields(self._recent(server, view)),
-            "since": max(changes, default=0),
-            "notes": self._note_codes(server, view),
-            "detail": "; ".join(self._details(server, view)),
-        }
+        errors = recent_errors(self._recent(server, view))
+        return ServerRow(
+            backend=server.backend,
+            name=server.name,
+            member=server.member,
+            instance=server.instance,
+            address=server.address if server.host else "",
+            release=self._release(server),
+            gossip="suspected" if self._node.is_suspect(server.member) else status,
+            haproxy=view.status if view else "",
+            traffic=view.traffic.value if view else "",
+            gets_requests=view is not None and view.traffic.gets_requests,
+            sessions=view.requests if view else None,
+            weight=view.weight if view else None,
+            share=self._shares.get(server.full_name, 0.0),
+            recent_responses=errors.responses,
+            recent_errors=errors.errors,
+            error_ratio=errors.ratio,
+            is_failing=errors.is_failing,
+            since=max(changes, default=0),
+            notes=tuple(self._note_codes(server, view)),
+            detail="; ".join(self._details(server, view)),
+        )
 
     def line(self, server: Server) -> HealthLine:
         """Return one statement about `server` for its own host, such as "shop: gets 25% of the requests"."""
@@ -166,16 +171,20 @@ class ServerRows:
         return (self._clock.now - min(starts)) / MILLISECONDS if starts else view.unchanged_for
 
 
-def error_fields(recent: Responses | None) -> dict[str, object]:
-    """Return the keys that describe the recent errors of a server or backend. TCP services have no counts."""
+class RecentErrors(NamedTuple):
+    """The recent errors of a server or backend, as the status shows them. TCP services have no counts."""
+
+    responses: int | None = None
+    errors: int | None = None
+    ratio: float | None = None
+    is_failing: bool = False
+
+
+def recent_errors(recent: Responses | None) -> RecentErrors:
+    """Describe the `recent` responses, which are None for a TCP service."""
     if recent is None:
-        return {"recent_responses": None, "recent_errors": None, "error_ratio": None, "is_failing": False}
-    return {
-        "recent_responses": recent.total,
-        "recent_errors": recent.errors,
-        "error_ratio": error_ratio(recent),
-        "is_failing": is_failing(recent),
-    }
+        return RecentErrors()
+    return RecentErrors(recent.total, recent.errors, error_ratio(recent), is_failing(recent))
 
 
 def drain_text(causes: str, requests: int, seconds: float) -> str:

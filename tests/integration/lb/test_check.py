@@ -10,7 +10,7 @@ import trio
 from lb.api.server import SOCKET_NAME
 from lb.cli import run as gossip_lb
 from lb.cli.api_client import request_balancer
-from lb.cli.format_status import format_status
+from lb.cli.format_status import format_status, read_status
 from lb.config_loader import load_lb_config
 from lb.haproxy.api.runtime import LAST_VERSION_WITH_SHUTDOWN_RETRY
 from lb.haproxy.files.config_file import ConfigFile
@@ -195,7 +195,7 @@ def test_haproxy_in_another_network_namespace_is_reported(
             response = await trio.to_thread.run_sync(
                 request_balancer, {"config_path": str(site.config)}, None, "/v1/status"
             )
-            return format_status(response, time.time())
+            return format_status(read_status(response), time.time())
 
     with haproxy(site, site.config, prefix=elsewhere):
         code, lines = check(site, capsys)

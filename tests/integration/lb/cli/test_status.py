@@ -3,7 +3,7 @@
 import pytest
 
 from lb.cli import run
-from lb.cli.format_status import WIDTH, age, format_status
+from lb.cli.format_status import WIDTH, age, format_status, read_status
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner, metric
 from tests.support.agents import free_block
 from tests.support.forked import Forked
@@ -28,12 +28,18 @@ RESPONSE = {
     "waits_for": "",
     "remedy": "",
     "problem": "",
+    "drifted": {},
+    "verdict": "ok",
     "frozen": None,
     "drained": [],
     "servers": [SERVER],
     "changes": [],
     "digests": {"file": "ab", "worker": "ab", "plan": "ab"},
 }
+
+
+def text_of(response):
+    return format_status(read_status(response), NOW)
 
 
 @pytest.mark.haproxy
@@ -101,7 +107,7 @@ def test_without_haproxy_the_status_is_broken(tmp_path, capsys):
 def test_a_hostile_or_long_name_forges_no_line_and_moves_no_column():
     forged = {**SERVER, "member": "a\n\x1b[2Jweb-2  alive", "notes": ["disputed: \x1b[31m" + "x y " * 30]}
     long = {**SERVER, "member": "n" * 100}
-    lines = format_status({**RESPONSE, "servers": [SERVER, forged, long]}, NOW).splitlines()
+    lines = text_of({**RESPONSE, "servers": [SERVER, forged, long]}).splitlines()
     assert "\x1b" not in "".join(lines)
     assert [line for line in lines if len(line) > WIDTH] == ["  " + "n" * 100]
     (column,) = {line.index("alive   UP") for line in lines if "alive   UP" in line}
@@ -110,13 +116,13 @@ def test_a_hostile_or_long_name_forges_no_line_and_moves_no_column():
 
 def test_status_reports_differing_configuration_digests():
     response = {**RESPONSE, "digests": {"file": "a" * 64, "worker": "", "plan": "b" * 64}, "servers": []}
-    assert f"DIFFERS: file {'a' * 12}, worker none, plan {'b' * 12}" in format_status(response, NOW)
+    assert f"DIFFERS: file {'a' * 12}, worker none, plan {'b' * 12}" in text_of(response)
 
 
 def test_an_ordinary_change_is_no_difference_and_a_failed_render_is_not_the_desired_configuration():
-    changing = format_status({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}}, NOW)
+    changing = text_of({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}})
     assert "a change is being applied" in changing
-    stuck = format_status({**RESPONSE, "problem": "no render", "problem_since": int(NOW - 30) * 1000}, NOW)
+    stuck = text_of({**RESPONSE, "problem": "no render", "problem_since": int(NOW - 30) * 1000})
     assert "problem for 30s: no render\nHAProxy runs an earlier configuration" in stuck
 
 

@@ -1,0 +1,228 @@
+"""The status of a load balancer, as ``/v1/lb`` and ``gossip-lb status --format json`` show it.
+
+The field names are the JSON keys, and a released key stays. A field has a default if an earlier release lacks
+it, so that the command line can read an older daemon.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from gossip.drain.health_query import Severity
+from gossip.drain.holds import Kind, Phase
+
+
+def _one_of(*values: str) -> Meta:
+    """List the values in the schema. Decoding accepts others, which a later version may add."""
+    return Meta(extra_json_schema={"enum": [str(value) for value in values]})
+
+
+def _doc(text: str) -> Meta:
+    return Meta(description=text)
+
+
+Count = Annotated[int, Meta(extra_json_schema={"minimum": 0})]
+Time = Annotated[Count, _doc("Milliseconds since 1970")]
+Recent = Annotated[Count | None, _doc("A count over the last 15 s. Null for a TCP service")]
+ErrorRatio = Annotated[float | None, _doc("The share of 5xx among the recent responses, from 0 to 1")]
+IsFailing = Annotated[bool, _doc("At least 3 of the recent responses, and at least 5%, were errors")]
+
+
+class BackendRow(Struct, frozen=True, kw_only=True):
+    """One backend, with all servers that HAProxy has in it."""
+
+    name: str
+    severity: Severity
+    summary: str
+    servers: Count
+    healthy: Annotated[Count, _doc("Servers that are neither down nor drained")]
+    drained: Annotated[Count, _doc("Servers that are drained or in maintenance")]
+    down: Annotated[Count, _doc("Servers that HAProxy has marked DOWN")]
+    serving: Annotated[Count, _doc("Servers that get new requests")]
+    working: Annotated[Count, _doc("Servers that get new requests and are not failing")] = 0
+    routes: tuple[str, ...]
+    responses_per_second: Annotated[float | None, _doc("Over the last 15 s. Null for a TCP service")]
+    errors_per_second: Annotated[float | None, _doc("Responses with status 5xx, including HAProxy's own")]
+    recent_responses: Recent = None
+    recent_errors: Recent = None
+    error_ratio: ErrorRatio = None
+    is_failing: IsFailing = False
+    failing_servers: tuple[str, ...] = ()
+    failing_since: Time | None = None
+    is_tcp: bool = False
+    is_in_maintenance: Annotated[bool, _doc("Clients get the maintenance page")] = False
+    has_only_redirects: Annotated[bool, _doc("Every health check that passes gets a redirect")] = False
+
+
+class ServerRow(Struct, frozen=True, kw_only=True, gc=False):
+    """One server that is planned, or that HAProxy still has from an earlier configuration."""
+
+    backend: str
+    name: str
+    member: str
+    instance: str = ""
+    address: str
+    release: Annotated[str, _doc("Empty if the host's release has no name")] = ""
+    gossip: Annotated[str, _one_of("none", "alive", "suspected", "leaving", "left", "failed")]
+    haproxy: Annotated[str, _doc("The status that HAProxy reports, or empty if HAProxy does not respond")]
+    traffic: Annotated[
+        str,
+        _one_of(
+            "", "active", "backup in use", "backup, not in use", "weight 0", "drained", "maintenance", "down"
+        ),
+    ] = ""
+    gets_requests: bool = False
+    sessions: Count | None
+    weight: Annotated[Count | None, _doc("The effective weight in HAProxy")] = None
+    share: Annotated[float, _doc("Percent of the backend's new requests, by weight")] = 0.0
+    recent_responses: Recent = None
+    recent_errors: Recent = None
+    error_ratio: ErrorRatio = None
+    is_failing: IsFailing = False
+    since: Time
+    notes: Annotated[tuple[str, ...], _doc("Short notes that programs may match")]
+    detail: Annotated[str, _doc("The notes, and every cause of a drain with its remedy, in words")] = ""
+
+
+class ReleasesRow(Struct, frozen=True):
+    """The hosts of each named release in a backend, and the number of all its hosts."""
+
+    backend: str
+    counts: Mapping[str, Count]
+    hosts: Count
+    text: str
+
+
+class StoppedReleaseRow(Struct, frozen=True):
+    """A release whose deploys are rejected, and the hosts on which it has failed."""
+
+    backend: str
+    release: str
+    hosts: tuple[str, ...]
+    text: str
+
+
+class HoldRow(Struct, frozen=True):
+    """One deploy or drain."""
+
+    member: str
+    id: str
+    kind: Annotated[str, _one_of(*Kind)]
+    phase: Annotated[str, _one_of(*Phase)]
+    services: str
+    since: Time
+    text: str
+    end_command: Annotated[
+        str, _doc("Ends the hold when it is run on its host. If is_gone, it removes the member, on any host")
+    ]
+    is_gone: Annotated[bool, _doc("The member has failed")] = False
+    remedy: Annotated[str, _doc("The next step after a failed deploy, or an empty string")] = ""
+
+
+class HoldEventRow(Struct, frozen=True):
+    """A deploy or drain has entered another phase, or has ended."""
+
+    at: Time
+    member: str
+    phase: Annotated[str, _doc("The hold's new phase, or ended")]
+    text: str
+    is_incomplete: Annotated[bool, _doc("A deploy has ended without success")] = False
+
+
+class ServerEventRow(Struct, frozen=True):
+    """A server has entered another state."""
+
+    at: Time
+    server: str
+    state: Annotated[str, _one_of("up", "down", "draining", "drained")]
+    text: str
+    reason: Annotated[str, _doc("Why the server is down")]
+
+
+class ChangeRow(Struct, frozen=True):
+    """A server was added to the configuration, changed or removed."""
+
+    at: Time
+    server: str
+    member: str
+    what: Annotated[str, _one_of("added", "removed", "changed")]
+    reason: str
+    successor: str
+    said_by: tuple[str, ...]
+    after: Annotated[Count, _doc("Milliseconds since the first report")]
+
+
+class Expiry(Struct, frozen=True):
+    """When a certificate expires."""
+
+    names: tuple[str, ...]
+    not_after: Time
+    days_left: Annotated[int, _doc("Rounded down, so it is negative after the certificate has expired")]
+    severity: Severity
+    text: str
+
+
+class CertificateReport(Struct, frozen=True):
+    """The served certificates in order of expiry, problems with their files, and hosts that lack one."""
+
+    certificates: tuple[Expiry, ...]
+    problems: tuple[str, ...]
+    uncovered_hosts: tuple[str, ...]
+
+
+class BalancerStatus(Struct, frozen=True, kw_only=True):
+    """The state of one load balancer. Changes and events are listed newest first."""
+
+    severity: Severity = Severity.UNKNOWN
+    headline: Annotated[str, _doc("The state of the traffic, in one line")] = ""
+    backends: tuple[BackendRow, ...] = ()
+    releases: tuple[ReleasesRow, ...] = ()
+    stopped_releases: tuple[StoppedReleaseRow, ...] = ()
+    holds: tuple[HoldRow, ...] = ()
+    certificates: CertificateReport | None = None
+    phase: Annotated[str, _one_of("", "observing", "settling", "waiting", "held", "degraded", "empty")]
+    since: Time
+    waits_for: Annotated[str, _doc("What would end the wait")]
+    remedy: Annotated[str, _doc("What an operator can do")]
+    problem: Annotated[str, _doc("Why HAProxy is not running the desired configuration")]
+    problem_since: Time | None = None
+    frozen_because: Annotated[str, _doc("Why haproxy.cfg is not updated; empty unless frozen")] = ""
+    obstacle: Annotated[str, _doc("Why requests at a hung host cannot be retried")] = ""
+    advice: Annotated[str, _doc("How to improve the configuration")] = ""
+    drifted: Annotated[
+        Mapping[str, Time], _doc("Load balancers with a different server list, and since when")
+    ]
+    failed_balancers: Annotated[Mapping[str, Time], _doc("Failed load balancers, and since when")] = {}
+    unserved: Annotated[tuple[str, ...], _doc("Backends in which no server gets requests")] = ()
+    on_backup: Annotated[tuple[str, ...], _doc("Backends that use their backup servers")] = ()
+    statistics_error: Annotated[str, _doc("Why HAProxy's statistics cannot be read")] = ""
+    refused: Annotated[Mapping[str, str], _doc("Why members have no server")] = {}
+    servers: tuple[ServerRow, ...]
+    changes: tuple[ChangeRow, ...]
+    server_events: tuple[ServerEventRow, ...] = ()
+    hold_events: tuple[HoldEventRow, ...] = ()
+
+
+class Digests(Struct, frozen=True):
+    """The digests of haproxy.cfg, of the worker's configuration and of the desired one. "" if unavailable."""
+
+    file: str
+    worker: str
+    plan: str
+
+
+class Frozen(Struct, frozen=True):
+    """Since when updates are frozen, and why."""
+
+    since: Time
+    reason: str
+
+
+class CommandStatus(BalancerStatus, frozen=True, kw_only=True):
+    """What the control socket adds for ``gossip-lb status``."""
+
+    verdict: Annotated[str, _one_of("ok", "held", "broken")]  # determines the exit code
+    digests: Digests
+    frozen: Frozen | None
+    drained: tuple[str, ...]  # the members that an operator has drained
