@@ -29,7 +29,6 @@ from gossip.agent.node.driver import Driver, Observer
 from gossip.agent.queries import QueryRouter
 from gossip.agent.readiness import STOPPING, notify
 from gossip.agent.supervise import keep_running
-from gossip.drain.direct import notify_balancers
 from gossip.drain.holds import holds_in, with_holds
 from gossip.drain.protocol import in_name, out_name
 from gossip.errors import ConfigError, JoinError, LocalProtocolError, StartError
@@ -119,7 +118,6 @@ class Agent:
         self._has_handlers = trio.Event()
         self._use_handlers(config.event_handlers, known=())
         self.readers: list[Observer] = [self.queries.observe, self.cases.observe, driver.symptoms.observe]
-        driver.observers.append(lambda effects, _now: notify_balancers(driver.node, effects))
         self.rpc_address = ""
         self.ready = trio.Event()  # set when the agent is serving and has completed its first join
         self.before_finish_leave: Callable[[], Awaitable[None]] | None = None

@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 import trio
 
 from gossip.agent.node.driver import Driver
-from gossip.drain.direct import query_recipients
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished, QueryReceived
 from gossip.serf.queries import IncomingQuery, QueryRequest
 
@@ -34,11 +33,10 @@ class QueryRouter:
         Raises:
             LocalProtocolError: the query is too long, or too many queries are running.
         """
-        names = query_recipients(self._driver.node, request)
         early: list[QueryAcked | QueryAnswered] = []
         self._early = early
         try:
-            token = self._driver.apply(lambda node, now: node.query(request, now, names))
+            token = self._driver.apply(lambda node, now: node.query(request, now))
         finally:
             self._early = None
         self._listeners[token] = listener

@@ -15,14 +15,15 @@ the names of the services, or `ALL`.
 import re
 from collections.abc import Mapping
 
+from gossip.serf import tags as serf_tags
 from gossip.serf.tags import SERVICE
 
-TAG = "lb_drain"
+TAG = serf_tags.DRAIN_VERSION
 USE_VERSION, HOLD_VERSION, RELEASE_VERSION = 2, 3, 4
 """The first versions that answer `USE`, that answer the hold query, and that know releases."""
 VERSION = str(RELEASE_VERSION)
 """The value of `TAG` for a load balancer of this release."""
-ROLE, BALANCER = "role", "lb"
+ROLE, BALANCER = serf_tags.ROLE, serf_tags.BALANCER_ROLE
 SCRIPT_TIME = 3.0
 """Seconds that a load balancer with Serf event handlers needs to follow a change."""
 

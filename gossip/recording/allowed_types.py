@@ -19,6 +19,7 @@ from gossip.serf.config import SerfConfig
 from gossip.serf.coordinate import CoordinateClient
 from gossip.serf.dedup import RecentTimes
 from gossip.serf.delegate import SerfDelegate
+from gossip.serf.direct import DirectSends
 from gossip.serf.dispatch import UserMessages
 from gossip.serf.effects import Effect
 from gossip.serf.events import UserEvents
@@ -70,7 +71,8 @@ from gossip.wire.serf_messages import JoinIntent, LeaveIntent, PastEvent, UserEv
 
 PARTS: tuple[type, ...] = (
     Answers, AntiEntropy, Attempt, Broadcast, BroadcastQueue, Broadcasts, Claim, CoordinateClient,
-    CoordinatePings, Deadlines, FailureDetector, FastGossip, GossipTicker, GracefulLeave, Intents, Join,
+    CoordinatePings, Deadlines, DirectSends, FailureDetector, FastGossip, GossipTicker, GracefulLeave,
+    Intents, Join,
     LamportClock, LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery,
     PathCheck, PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes,
     Reclaims, Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember,
@@ -97,7 +99,8 @@ VALUES: tuple[type[Struct], ...] = (
 ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus)
 
 OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
-    "SwimConfig": {"fast_gossip_rate": 0},
+    "SwimConfig": {"fast_gossip_rate": 0, "direct_rate": 0},
+    "SerfNode": {"_direct": None},
     "SwimNode": {"_fast_gossip": None},
 }
 """Fields that a state omits while they have this value, which gives the behaviour of versions without them.

@@ -181,11 +181,15 @@ class Join:
         attempt.waiting = list(found)[:MAX_JOIN_ADDRESSES]
         self._contact_next(number, attempt, now)
 
-    def contact_ended(self, number: int, to: Address, error: str, *, met_others: bool, now: float) -> None:
-        """Record the result of contacting `to`. `error` is empty if the push/pull succeeded."""
+    def contact_ended(self, number: int, to: Address, error: str, *, met_others: bool, now: float) -> bool:
+        """Record the result of contacting `to`; return whether this contact made the node join a cluster.
+
+        `error` is empty if the push/pull succeeded.
+        """
         attempt = self._attempts.get(number)
         if attempt is None:
-            return
+            return False
+        had_met_others = attempt.others > 0
         attempt.open -= 1
         if error:
             attempt.failures[to] = error
@@ -198,6 +202,7 @@ class Join:
             if attempt.contacted == 1 and attempt.cause is not Cause.REUNION:
                 self._intents.announce_join(now)
         self._contact_next(number, attempt, now)
+        return attempt.others > 0 and not had_met_others and attempt.cause is not Cause.REUNION
 
     # --- helpers --------------------------------------------------------------------------------------------
 

@@ -13,8 +13,8 @@ Each stage that waits for a broadcast has a timeout. A timeout moves on to the n
 leave.
 
 A Go Serf agent reports a member as failed if the leave message overtakes the leave intent. Stage 1 therefore
-lasts until gossip has taken the intent to nearly all members. In a small cluster with fast gossip, the node
-instead sends the intent to every member itself, and waits only for `INTENT_HEAD_START`.
+lasts until gossip has taken the intent to nearly all members. If every member gets the intent directly (see
+`gossip.serf.direct`), the node waits only for `INTENT_HEAD_START`.
 """
 
 from __future__ import annotations
@@ -45,8 +45,6 @@ LEAVE_BROADCAST_TOKEN = -2
 """Broadcast token of memberlist's leave message."""
 IGNORED_INTENT_TOKEN = -3
 """Broadcast token of a leave intent that every member also gets directly, so that no stage waits for it."""
-MAX_DIRECT_INTENTS = 64
-"""The most peers to which a node sends its leave intent directly. A larger cluster gets it only by gossip."""
 INTENT_HEAD_START = 0.25
 """Gossip intervals between a leave intent that every member gets directly and the leave message."""
 

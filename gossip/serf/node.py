@@ -25,13 +25,13 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.anti_entropy import AntiEntropy
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.delegate import SerfDelegate
+from gossip.serf.direct import MAX_RECIPIENTS, DirectSends
 from gossip.serf.dispatch import UserMessages
 from gossip.serf.events import UserEvents
 from gossip.serf.intents import Intents
 from gossip.serf.join import Join, JoinDue
 from gossip.serf.leave import (
     LEAVE_BROADCAST_TOKEN,
-    MAX_DIRECT_INTENTS,
     GracefulLeave,
     LeaveStage,
     LeaveStageLate,
@@ -118,6 +118,9 @@ class SerfNode:
             swim, roster, self._intents, self._events, self._seen_queries, self._rejoin, emit
         )
         self._messages = UserMessages(self._intents, self._events, self._queries, self._broadcasts)
+        self._direct: DirectSends | None = None
+        if config.swim.fast_gossip_rate and config.swim.direct_rate:
+            self._direct = DirectSends(config.swim.direct_rate, swim.table, roster, now)
         self._roster.joined(alive, now)
         self._rejoin.look_for(saved, now)
 
@@ -292,7 +295,9 @@ class SerfNode:
 
         `error` is empty on success. `met_others` says whether the seed knew a member other than this node.
         """
-        self._join.contact_ended(attempt, to, error, met_others=met_others, now=now)
+        has_joined = self._join.contact_ended(attempt, to, error, met_others=met_others, now=now)
+        if has_joined and self._direct:
+            self.send_status(self._direct.take_balancers(now))
         if met_others:
             self._rejoin.begin(now)
         self._swim.wake(now)
@@ -311,11 +316,13 @@ class SerfNode:
         The node remains a full member until `finish_leave`, so the driver can drain traffic in between.
         """
         if self._leave.stage is LeaveStage.IN:
-            peers = self._swim.table.live_peers(MAX_DIRECT_INTENTS + 1)
-            is_direct = self.config.swim.fast_gossip_rate > 0 and len(peers) <= MAX_DIRECT_INTENTS
-            self._leave.begin(now, has_company=bool(peers), is_direct=is_direct)
-            if is_direct:
-                self.send_status([peer.name for peer in peers])
+            peers = [peer.name for peer in self._swim.table.live_peers(MAX_RECIPIENTS + 1)]
+            recipients = self._take_recipients(now)
+            # Version 0.2.0 had fast gossip without a `direct_rate`. Its recordings must replay exactly.
+            if self._direct is None and self.config.swim.fast_gossip_rate and len(peers) <= MAX_RECIPIENTS:
+                recipients = peers
+            self._leave.begin(now, has_company=bool(peers), is_direct=set(peers) <= set(recipients))
+            self.send_status(recipients)
         self._swim.wake(now)
 
     def finish_leave(self, now: float) -> None:
@@ -327,6 +334,7 @@ class SerfNode:
         self._leave.begin(now, has_company=has_company)
         if self._leave.depart(now, has_company=has_company):
             self._swim.leave(now, LEAVE_BROADCAST_TOKEN if has_company else 0)
+            self.send_status(self._take_recipients(now))
             if not has_company:
                 self._leave.end()
 
@@ -352,7 +360,7 @@ class SerfNode:
         token = self._broadcasts.new_token() if self._swim.table.has_others_alive() else 0
         self._swim.announce(meta, now, token)
         if has_changed:
-            self._roster.updated(self._swim.table.me.alive)
+            self._report_own_change(now)
         return token
 
     def move(self, addr: bytes, now: float) -> None:
@@ -362,7 +370,7 @@ class SerfNode:
             LocalProtocolError: the node is leaving.
         """
         self._swim.move(addr, now)
-        self._roster.updated(self._swim.table.me.alive)
+        self._report_own_change(now)
 
     def send_status(self, names: Sequence[str]) -> None:
         """Send the members in `names` a copy of this node's latest broadcast about itself.
@@ -387,19 +395,23 @@ class SerfNode:
         event, encoded = self._events.create(name, payload, coalesce=coalesce)
         self._events.deliver(event)
         self._broadcasts.send(self._broadcasts.events, encoded)
+        self._swim.send_to_members(self._take_recipients(now), USER + encoded)
         self._swim.wake(now)
 
     def query(self, request: QueryRequest, now: float, names: Sequence[str] = ()) -> int:
         """Send a query to all members, including this node; return the token that its effects will carry.
 
         Replies are emitted as `QueryAcked` and `QueryAnswered`. `QueryFinished` is emitted at the deadline.
-        The members in `names` also get the query directly, without waiting for gossip.
+        The members in `names` also get the query directly, as do the load balancers that it selects.
 
         Raises:
             LocalProtocolError: the query is too large, or too many queries are running; nothing was sent.
         """
         query, token = self._queries.ask(request, now)
         self._broadcasts.send(self._broadcasts.queries, query)
+        if self._direct:
+            balancers = self._direct.take_query_recipients(request, now)
+            names = [*names, *(name for name in balancers if name not in names)]
         self._swim.send_to_members(names, USER + query)
         self._swim.wake(now)
         return token
@@ -539,6 +551,15 @@ class SerfNode:
         return self._broadcasts.pending()
 
     # --- helpers --------------------------------------------------------------------------------------------
+
+    def _take_recipients(self, now: float) -> list[str]:
+        """Return the members that get this node's next piece of news directly."""
+        return self._direct.take_members(now) if self._direct else []
+
+    def _report_own_change(self, now: float) -> None:
+        """Report this node's new alive message to the driver, and send it directly to other members."""
+        self._roster.updated(self._swim.table.me.alive)
+        self.send_status(self._take_recipients(now))
 
     def _recheck_leave(self, name: str, now: float) -> None:
         """Re-send the leave intent to a member stuck in `leaving`, so that it can refute it."""

@@ -15,6 +15,10 @@ from gossip.wire.msgpack_compat import pack_struct, unpack_value
 TAGS_MAGIC = 0xFF
 SERVICE = "svc."
 """The prefix of a service tag, followed by the service name. The tag's value is a port or ``HOST:PORT``."""
+DRAIN_VERSION = "lb_drain"
+"""The tag of a load balancer that answers drain queries. Its value is the version of that protocol."""
+ROLE, BALANCER_ROLE = "role", "lb"
+"""The tag and the value that mark any load balancer, such as Serf with event handlers."""
 REMEMBERED_TAGS = 4096
 """Size of the cache of decoded metadata. A cluster with more distinct tag sets just decodes more often."""
 

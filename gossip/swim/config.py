@@ -28,6 +28,9 @@ Five are enough to supply the required confirmations even if some members skip t
 local health is poor.
 """
 
+DIRECT_RATE = 640
+"""The profiles' limit for direct sends, in datagrams per second: ten changes to 64 members each."""
+
 
 class SwimConfig(Struct, frozen=True, kw_only=True):
     """Protocol parameters. The defaults reproduce memberlist's LAN profile and behaviour."""
@@ -63,11 +66,14 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     # Rounds per second in which new broadcasts are sent at once (see `gossip.swim.fast_gossip`). With 0,
     # every broadcast waits for a gossip tick.
     fast_gossip_rate: int = 0
+    # Datagrams per second in which a node with fast gossip sends its own news directly to other members (see
+    # `gossip.serf.direct`).
+    direct_rate: int = 0
 
     @classmethod
     def lan(cls) -> "SwimConfig":
         """Return the profile for one data centre (memberlist DefaultLANConfig)."""
-        return cls(verifiers=VERIFIERS, fast_gossip_rate=2)
+        return cls(verifiers=VERIFIERS, fast_gossip_rate=2, direct_rate=DIRECT_RATE)
 
     @classmethod
     def wan(cls) -> "SwimConfig":
@@ -75,6 +81,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
         return cls(
             verifiers=VERIFIERS,
             fast_gossip_rate=1,
+            direct_rate=DIRECT_RATE,
             probe_interval=5.0,
             probe_timeout=3.0,
             gossip_interval=0.5,
@@ -92,6 +99,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
         return cls(
             verifiers=VERIFIERS,
             fast_gossip_rate=2,
+            direct_rate=DIRECT_RATE,
             probe_timeout=0.2,
             indirect_checks=1,
             gossip_interval=0.1,

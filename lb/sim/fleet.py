@@ -6,7 +6,6 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING
 
-from gossip.drain.direct import notify_balancers
 from gossip.sim.observer import Counting
 from gossip.sim.plugins import Riders
 from lb.policy.server_set import SettleConfig
@@ -67,8 +66,6 @@ class BalancerFleet(Counting):
 
     def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
         """Pass the effects of the host's agent to the load balancers, its graceful leave and its deploys."""
-        if host.node is not None:
-            notify_balancers(host.node, effects)
         self._actions.observe(host, effects)
         self.deploys.observe(host, effects)
         balancer = self.by_host.get(host.name)

@@ -11,11 +11,13 @@ describes. More invariants are in `gossip.sim.invariants.address_change` and `go
 
 from __future__ import annotations
 
+from collections import Counter
 from math import ceil, exp, inf
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import (
     MemberFailed,
     MemberJoined,
@@ -28,7 +30,6 @@ from gossip.serf.effects import (
     SuspicionRefuted,
     UserEventReceived,
 )
-from gossip.serf.leave import MAX_DIRECT_INTENTS
 from gossip.serf.members import MemberStatus
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
@@ -382,7 +383,7 @@ def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:
 
 
 class PacketRateChecker(Observer):
-    """Checks that a node sends no more packets per second than its timers, fast gossip and replies allow."""
+    """Checks that a node sends no more packets per second than its timers, its news and replies allow."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -393,6 +394,15 @@ class PacketRateChecker(Observer):
         self._fast_rounds = MAX_BURST_ROUNDS + swim.fast_gossip_rate if swim.fast_gossip_rate else 0
         # Per host: packets sent, packets received, and packets received one tick earlier.
         self._before: dict[int, tuple[int, int, int]] = {}
+        self._news: Counter[int] = Counter()  # per host: messages that it may have sent directly
+
+    def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
+        """Count the host's own changes, and all user events, because an event does not name its sender."""
+        for effect in effects:
+            if isinstance(effect, MemberUpdated | MemberLeaving | MemberLeft):
+                self._news[host.number] += effect.member.name == host.name
+            elif isinstance(effect, UserEventReceived):
+                self._news[host.number] += 1
 
     def ticked(self, now: float) -> None:
         """Check how many packets each node sent during the last second.
@@ -402,12 +412,12 @@ class PacketRateChecker(Observer):
         """
         size = len(self._cluster.hosts)
         fast_allowance = self._fast_rounds * min(fast_fanout(size), size - 1)
-        if self._fast_rounds:
-            fast_allowance += min(MAX_DIRECT_INTENTS, size - 1)
+        direct_recipients = min(MAX_RECIPIENTS, size - 1) if self._fast_rounds else 0
         for host in self._cluster.hosts.values():
             sent, received, earlier = self._before.get(host.number, (0, 0, 0))
             self._before[host.number] = (host.packets_sent, host.packets_received, received)
             allowed = self._timer_allowance + fast_allowance + 2 * (host.packets_received - earlier)
+            allowed += direct_recipients * self._news.pop(host.number, 0)
             if host.packets_sent - sent > allowed:
                 detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
                 raise InvariantViolationError("no broadcast storms", detail, now)

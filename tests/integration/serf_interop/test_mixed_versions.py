@@ -1,4 +1,4 @@
-"""Changes spread in both directions between agents with fast gossip, the last release without, and Serf."""
+"""Changes spread in both directions between this version, releases with slower gossip, and Serf."""
 
 import signal
 
@@ -8,14 +8,17 @@ from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
-WITHOUT_FAST_GOSSIP = "2a400aa"
+WITHOUT_FAST_GOSSIP, WITHOUT_DIRECT_SENDS = "2a400aa", "e1f79a6"
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
 pytestmark = [pytest.mark.serf, pytest.mark.needs("history"), pytest.mark.timeout(180)]
 
 
-def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_path):
-    released = program_of(WITHOUT_FAST_GOSSIP, tmp_path / "released")
+@pytest.mark.parametrize(
+    "version", [WITHOUT_DIRECT_SENDS, pytest.param(WITHOUT_FAST_GOSSIP, marks=pytest.mark.soak)]
+)
+def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_path, version):
+    released = program_of(version, tmp_path / "released")
     programs = {"ours-1": OURS, "released-1": released, "serf-1": SERF}
     programs |= {name.replace("1", "2"): program for name, program in programs.items()}
     for name, program in programs.items():

@@ -9,7 +9,7 @@ from gossip.swim.config import SwimConfig
 def test_defaults_match_serf():
     config = SerfConfig()
     assert config.swim == replace(
-        SwimConfig.lan(), verifiers=0, fast_gossip_rate=0
+        SwimConfig.lan(), verifiers=0, fast_gossip_rate=0, direct_rate=0
     )  # works with every driver
     assert (config.broadcast_timeout, config.leave_propagate_delay) == (5.0, 1.0)
     assert (config.reap_interval, config.reconnect_interval) == (15.0, 30.0)

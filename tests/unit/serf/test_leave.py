@@ -4,8 +4,9 @@ import pytest
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
+from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import LeaveAnnounced, LeaveFinished
-from gossip.serf.leave import INTENT_HEAD_START, LEAVE, MAX_DIRECT_INTENTS, LeaveStage
+from gossip.serf.leave import INTENT_HEAD_START, LEAVE, LeaveStage
 from gossip.serf.members import MemberStatus
 from gossip.swim.config import SwimConfig
 from gossip.swim.effects import BroadcastFinished
@@ -257,12 +258,13 @@ def test_node_pruned_while_leaving_still_finishes_the_leave():
     assert ALIVE not in {member.status for member in rig.node.members() if member.name == ME}
 
 
-@pytest.mark.parametrize("peers", [3, MAX_DIRECT_INTENTS, MAX_DIRECT_INTENTS + 1])
-def test_with_fast_gossip_a_small_cluster_gets_the_intent_directly_and_the_leave_goes_on_sooner(peers):
-    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2))
+@pytest.mark.parametrize("peers", [3, MAX_RECIPIENTS, MAX_RECIPIENTS + 1])
+@pytest.mark.parametrize("direct_rate", [0, 640])
+def test_leave_goes_on_sooner_if_every_member_gets_the_intent_directly(peers, direct_rate):
+    config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2, direct_rate=direct_rate))
     rig = rig_of(*(f"n{number}" for number in range(1, peers + 1)), config=config)
     begin(rig)
-    is_direct = peers <= MAX_DIRECT_INTENTS
-    assert (len(rig.sent(LeaveIntent)) >= peers) is is_direct
+    is_direct = peers <= MAX_RECIPIENTS
+    assert len(rig.sent(LeaveIntent)) >= peers or not is_direct
     rig.advance(INTENT_HEAD_START * config.swim.gossip_interval + 0.001)
     assert bool(rig.emitted(LeaveAnnounced)) is is_direct

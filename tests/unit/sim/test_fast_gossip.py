@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from benchmarks.comparison.simulated import RULES, broadcasts
 from gossip.serf.config import SerfConfig
+from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft
-from gossip.serf.leave import MAX_DIRECT_INTENTS
 from gossip.serf.members import MemberStatus
 from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions
@@ -52,7 +52,7 @@ def test_leave_is_known_to_all_before_the_second_half_of_a_tick():
     assert agree(cluster, MemberStatus.LEFT, "n3")
 
 
-@pytest.mark.parametrize("peers", [3, MAX_DIRECT_INTENTS, MAX_DIRECT_INTENTS + 1])
+@pytest.mark.parametrize("peers", [3, MAX_RECIPIENTS, MAX_RECIPIENTS + 1])
 def test_leave_intent_arrives_before_the_leave_message_if_only_the_leaving_member_is_fast(peers):
     """Serf reports a member as failed if the two arrive in the other order."""
     cluster, watcher = quiet_cluster(peers, TICKS)
@@ -64,7 +64,7 @@ def test_leave_intent_arrives_before_the_leave_message_if_only_the_leaving_membe
     cluster.leave(host)
     until(cluster, lambda: agree(cluster, MemberStatus.LEFT, "fast"), within=3)
     in_order = sum(seen_by(watcher, f"n{number}") == [MemberLeaving, MemberLeft] for number in range(peers))
-    assert in_order == peers if peers <= MAX_DIRECT_INTENTS else in_order >= 0.9 * peers
+    assert in_order == peers if peers <= MAX_RECIPIENTS else in_order >= 0.9 * peers
 
 
 def datagrams_under_ten_events_a_second(swim):
@@ -78,8 +78,20 @@ def datagrams_under_ten_events_a_second(swim):
     return cluster.driver.packets
 
 
-def test_steady_stream_of_events_costs_no_more_datagrams_than_with_ticks():
-    assert datagrams_under_ten_events_a_second(FAST) <= 1.02 * datagrams_under_ten_events_a_second(TICKS)
+def test_steady_stream_of_events_costs_one_more_datagram_per_event_and_peer_than_with_ticks():
+    direct = 80 * 7
+    with_ticks = datagrams_under_ten_events_a_second(TICKS)
+    assert datagrams_under_ten_events_a_second(FAST) <= 1.02 * with_ticks + direct
+
+
+def test_each_of_ten_changes_a_second_reaches_all_members_within_2_ms():
+    cluster, _ = quiet_cluster(16)
+    for number in range(30):
+        tags = {"step": str(number)}
+        cluster.command(cluster.hosts["n0"], lambda node, now, tags=tags: node.set_tags(tags, now), "tags")
+        advance(cluster, 0.002)
+        assert all(host.node.member("n0").tags == tags for host in cluster.up())
+        advance(cluster, 0.098)
 
 
 def datagrams_of_a_mass_start(swim):

@@ -73,7 +73,7 @@ def test_push_pull_slows_down_beyond_32_members():
 
 
 def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
-    assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS, fast_gossip_rate=2)
+    assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS, fast_gossip_rate=2, direct_rate=640)
 
 
 def test_profiles_match_the_memberlist_defaults():

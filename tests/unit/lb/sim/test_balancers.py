@@ -4,23 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.cli.simulator.report import report
-from gossip.drain.direct import notify_balancers
 from gossip.sim.actions import Crash, Jump, LeaveCluster, Link, Partition, PauseAgent, Restart, SetTags
 from gossip.sim.network import Conditions
-from gossip.sim.observer import Observer
 from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import swarm
 from lb.policy.reconciler import Reconciler
 from lb.sim.fleet import BalancerFleet
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, cast
-
-
-class DirectCopies(Observer):
-    """Sends what every agent sends directly to members with a load balancer's tags."""
-
-    def told(self, host, effects, now):
-        notify_balancers(host.node, effects)
 
 
 def scenario(*acts, duration=60.0, nodes=5, backends=("n1..n4",), **rest):
@@ -51,9 +42,7 @@ def test_a_run_is_the_same_with_and_without_balancers(seed):
     played = cast(swarm(seed, most_nodes=12))
     balancers, outcome = ride(played)
     assert balancers.by_host
-    plain = ScenarioRun(played)
-    plain.cluster.observers.append(DirectCopies())
-    assert outcome == plain.run()
+    assert outcome == ScenarioRun(played).run()
 
 
 def test_all_servers_are_added_in_one_swap():
