@@ -1,0 +1,43 @@
+"""A server for the tests: ``application.py HOST PORT [late] [worker] [stubborn]``.
+
+It prints each signal that it gets. A stop signal makes it exit with code 3, unless it is `stubborn`.
+With `late`, it opens its port on SIGUSR2. With `worker`, it has a child process that also prints its signals.
+"""
+
+import os
+import signal
+import socket
+import sys
+
+STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGWINCH}
+SIGNALS = STOP_SIGNALS | {signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2}
+
+
+def say(text):
+    os.write(1, f"{text}\n".encode())
+
+
+def main(host, port, *options):
+    signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+    worker = os.fork() if "worker" in options else None
+    while worker == 0:
+        number = signal.sigwait(SIGNALS)
+        say(f"worker got {number.name}")
+        if number == signal.SIGUSR1:  # how this master stops its worker
+            return 0
+    listeners = [] if "late" in options else [socket.create_server((host, int(port)))]
+    say(f"started {os.getpid()}")
+    while True:
+        number = signal.sigwait(SIGNALS)
+        say(f"got {number.name}")
+        if number == signal.SIGUSR2 and not listeners:
+            listeners.append(socket.create_server((host, int(port))))
+        if number in STOP_SIGNALS and "stubborn" not in options:
+            if worker:
+                os.kill(worker, signal.SIGUSR1)
+                os.wait()
+            return 3
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,160 @@
+"""The rules of ``gossip run``, on virtual time."""
+
+from signal import SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGWINCH
+
+import pytest
+
+from gossip.run.actions import (
+    Exit,
+    KillAgent,
+    KillApplication,
+    SignalAgent,
+    SignalApplication,
+    StartAgent,
+    StopApplication,
+)
+from gossip.run.supervisor import (
+    ABORT_TIMEOUT,
+    ADDRESS_LOST,
+    AGENT_FAILED,
+    AGENT_LEFT,
+    EXIT_MARGIN,
+    INVALID_SETTINGS,
+    NEVER,
+    STABLE_AFTER,
+    Supervisor,
+)
+from tests.unit.run.harness import LEAVE_TIMEOUT, Scenario, joined
+
+KILLED = 137
+DAY = 86_400
+
+
+@pytest.fixture
+def starting():
+    return Scenario(Supervisor(SIGTERM))
+
+
+@pytest.fixture
+def serving():
+    return joined(Supervisor(SIGTERM))
+
+
+def restart_delay(scenario, code):
+    """Let the agent exit, and return the seconds until the next agent starts."""
+    exited_at = scenario.now
+    scenario.exit_agent(code)
+    scenario.wait_for_timer()
+    return scenario.times_of(StartAgent)[-1] - exited_at
+
+
+def test_first_agent_waits_for_the_port_without_a_timeout(starting):
+    (start,) = starting.performed(StartAgent)
+    assert start.port_timeout == NEVER
+    assert starting.wait(DAY) == []
+
+
+@pytest.mark.parametrize("code", [0, 1, 127, KILLED])
+def test_one_off_command_ends_at_once_with_its_exit_code(starting, code):
+    assert starting.exit_application(code) == [(KillAgent,), (Exit, code)]
+    assert starting.messages == []
+
+
+def test_worker_gets_the_stop_signal_at_once(starting):
+    assert starting.signal(SIGTERM) == [(KillAgent,), (StopApplication, SIGTERM)]
+
+
+@pytest.mark.parametrize("number", [SIGTERM, SIGINT, SIGQUIT, SIGWINCH])
+def test_stop_drains_and_then_sends_the_same_signal_and_waits(number):
+    scenario = joined(Supervisor(SIGWINCH))
+    assert scenario.signal(number) == [(SignalAgent, SIGTERM)]
+    assert scenario.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
+    assert scenario.wait(DAY) == []
+    assert scenario.exit_application(3) == [(Exit, 3)]
+
+
+@pytest.mark.parametrize("number", [SIGHUP, SIGUSR1, SIGWINCH])
+def test_other_signals_go_to_the_application_even_during_the_drain(serving, number):
+    assert serving.signal(number) == [(SignalApplication, number)]
+    serving.signal(SIGTERM)
+    assert serving.signal(number) == [(SignalApplication, number)]
+
+
+def test_repeated_stop_signal_is_dropped_during_the_drain_and_passed_on_after_it(serving):
+    serving.signal(SIGTERM)
+    assert serving.signal(SIGINT) == []
+    assert serving.exit_agent(AGENT_LEFT) == [(StopApplication, SIGTERM)]
+    assert serving.signal(SIGINT) == [(SignalApplication, SIGINT)]
+
+
+def test_agent_leaves_when_the_application_exits(serving):
+    assert serving.exit_application(5) == [(SignalAgent, SIGTERM)]
+    assert serving.signal(SIGHUP) == []
+    assert serving.exit_agent(AGENT_LEFT) == [(Exit, 5)]
+
+
+def test_hung_agent_is_killed_after_its_leave_timeout(serving):
+    serving.signal(SIGTERM)
+    assert serving.wait(LEAVE_TIMEOUT) == []
+    assert serving.wait(EXIT_MARGIN) == [(KillAgent,), (StopApplication, SIGTERM)]
+    assert serving.messages == ["the agent did not leave in time: killing it"]
+
+
+def test_stop_waits_for_an_agent_that_is_joining(starting):
+    starting.begin_join()
+    assert starting.signal(SIGTERM) == []
+    assert starting.become_ready() == [(SignalAgent, SIGTERM)]
+
+
+def test_stop_starts_a_dead_agent_for_the_drain(serving):
+    serving.exit_agent(KILLED)
+    assert serving.signal(SIGTERM) == [(StartAgent, 0.0, False)]
+    assert serving.join() == [(SignalAgent, SIGTERM)]
+
+
+def test_agent_that_was_ready_is_restarted_at_once_and_then_within_a_second(serving):
+    delays = []
+    for _ in range(10):
+        delays.append(restart_delay(serving, KILLED))
+        serving.join()
+    assert delays == [0] + [1] * 9
+    serving.wait(STABLE_AFTER)
+    assert restart_delay(serving, KILLED) == 0
+
+
+def test_agent_that_cannot_start_is_restarted_with_backoff(starting):
+    assert [restart_delay(starting, AGENT_FAILED) for _ in range(8)] == [0, 1, 2, 4, 8, 15, 30, 30]
+
+
+def test_agent_is_not_restarted_after_gossip_leave(serving):
+    serving.exit_agent(AGENT_LEFT)
+    assert serving.wait(DAY) == []
+    assert serving.signal(SIGTERM) == [(StopApplication, SIGTERM)]
+
+
+def test_agent_that_lost_its_address_waits_for_a_new_one_and_does_not_delay_a_stop(serving):
+    serving.exit_agent(ADDRESS_LOST)
+    assert serving.wait(0) == [(StartAgent, 0.0, True)]
+    assert serving.signal(SIGTERM) == [(KillAgent,), (StopApplication, SIGTERM)]
+
+
+def test_invalid_settings_stop_the_application_with_its_stop_signal_and_exit_with_2():
+    scenario = Scenario(Supervisor(SIGWINCH))
+    assert scenario.exit_agent(INVALID_SETTINGS) == [(StopApplication, SIGWINCH)]
+    assert scenario.wait(ABORT_TIMEOUT) == [(KillApplication,)]
+    assert scenario.exit_application(KILLED) == [(Exit, 2)]
+    assert scenario.messages == []
+
+
+def test_settings_that_become_invalid_later_do_not_stop_the_application(serving):
+    restart_delay(serving, KILLED)
+    assert serving.exit_agent(INVALID_SETTINGS) == []
+    assert serving.wait_for_timer() == [(StartAgent, 0.0, False)]
+
+
+def test_container_is_healthy_from_the_agents_readiness_until_the_stop(starting):
+    assert not starting.supervisor.is_healthy
+    starting.join()
+    assert starting.supervisor.is_healthy
+    starting.signal(SIGTERM)
+    assert not starting.supervisor.is_healthy
