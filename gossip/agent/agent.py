@@ -22,7 +22,7 @@ from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.events import Events, Flag
 from gossip.agent.holds import HoldKeeper
 from gossip.agent.keys import Keys
-from gossip.agent.leave_drain import BUDGET, LeaveDrain
+from gossip.agent.leave_drain import LeaveDrain
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.handlers import LogRing
 from gossip.agent.node.driver import Driver, Observer
@@ -452,17 +452,18 @@ class Agent:
         await self._leave_requested.wait()
         log.info("leaving gracefully", extra={"member": self.name})
         notify(STOPPING, self.environ)
-        with trio.move_on_after(BUDGET) as scope:
+        timeout = self.config.leave_timeout
+        with trio.move_on_after(timeout) as scope:
             await self._run_leave_stages()
         if scope.cancelled_caught:
-            log.warning("leave timed out: stopping anyway", extra={"after": Seconds(BUDGET)})
+            log.warning("leave timed out: stopping anyway", extra={"after": Seconds(timeout)})
         self._left.set()
         if self._stops_when_left:
             self.stop()
 
     async def _run_leave_stages(self) -> None:
         driver = self.driver
-        drain = LeaveDrain(driver, self.queries)
+        drain = LeaveDrain(driver, self.queries, self.config.leave_timeout)
         driver.apply(lambda node, now: node.begin_leave(now))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_and_log_errors, drain.wait)

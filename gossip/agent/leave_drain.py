@@ -5,6 +5,9 @@ responded, left or failed, or until the deadline. Serf delivers a query at most 
 query. A response to any of these queries counts. The agent also waits briefly for a load balancer that has
 just left, because it may be restarting.
 
+A load balancer responds within a few seconds, even if requests are still in flight. With a long
+`leave_timeout`, the agent then queries that load balancer again.
+
 A load balancer that is managed by Serf event handlers, or that runs an earlier version, has only the tag
 ``role=lb`` and cannot respond. Its scripts run after the member has left, once Serf has coalesced events for
 one to three seconds. The agent therefore waits for `SCRIPT_TIME` after its leave broadcast.
@@ -14,12 +17,15 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
+from itertools import chain, count
 from typing import TYPE_CHECKING
 
 import trio
 
+from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.protocol import (
     BALANCER,
+    CUT,
     DRAIN,
     DRAINED,
     NOT_MINE,
@@ -43,13 +49,15 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
 
 TRIES = (0.0, 0.5, 1.0, 2.0, 4.0)
-"""When each query is sent, in seconds from the start of the leave."""
-BUDGET = 7.5
-"""Maximum seconds for a leave. Docker kills a container after ten, and the application needs some of them."""
+"""When the first queries are sent, in seconds from the start of the leave."""
+QUERY_INTERVAL = 2.0
+"""Seconds between the later queries."""
+BUDGET = LEAVE_TIMEOUT
+"""The default time for a leave, and the longest timeout of one query."""
 LEAVE_TIME = 2.0
-"""Seconds of `BUDGET` that are reserved for the leave broadcast."""
+"""Seconds of the leave timeout that are reserved for the leave broadcast."""
 EXIT_TIME = 0.5
-"""Seconds of `BUDGET` that remain after the wait for Serf event handlers, which covers the broadcast."""
+"""Seconds that remain after the wait for Serf event handlers, which covers the broadcast."""
 RESTART_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
 
@@ -59,10 +67,11 @@ log = logging.getLogger("gossip.agent")
 class LeaveDrain:
     """Tracks the load balancers that may still send requests to this host.
 
-    Create it when the leave begins.
+    Create it when the leave begins. The whole leave may take `timeout` seconds.
     """
 
-    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter, timeout: float) -> None:
+        self._timeout = timeout
         self._driver = driver
         self._queries = queries
         self._began = trio.current_time()
@@ -71,7 +80,7 @@ class LeaveDrain:
         alive = [m for m in others if m.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)]
         self._pending = {member.name for member in alive if TAG in member.tags}
         self._returning = {} if TAG in me.tags else self._find_returning(others)
-        self._busy: list[str] = []  # load balancers that responded but did not drain the server
+        self._busy: set[str] = set()  # load balancers that responded but did not drain the server
         self._done = trio.Event()
         has_scripts = any(is_script_balancer(member.tags) for member in alive)
         self._waits_for_scripts = has_scripts and me.tags.get(ROLE) != BALANCER
@@ -81,7 +90,7 @@ class LeaveDrain:
     def deadline(self) -> float:
         """The Trio time at which the leave broadcast must begin."""
         reserved = SCRIPT_TIME + EXIT_TIME if self._waits_for_scripts else LEAVE_TIME
-        return self._began + BUDGET - reserved
+        return self._began + self._timeout - reserved
 
     async def wait(self) -> None:
         """Wait until all load balancers have drained this host, or until the deadline."""
@@ -96,7 +105,8 @@ class LeaveDrain:
             self._driver.observers.remove(self._observe)
         after = Seconds(trio.current_time() - self._began)
         if self._pending or self._busy:
-            extra = {"silent": ",".join(sorted(self._pending)), "busy": ",".join(self._busy), "after": after}
+            silent, busy = sorted(self._pending - self._busy), sorted(self._busy)
+            extra = {"silent": ",".join(silent), "busy": ",".join(busy), "after": after}
             log.warning("leaving while load balancers use this server", extra=extra)
         else:
             log.info("drained by the load balancers", extra={"balancers": asked, "after": after})
@@ -120,23 +130,27 @@ class LeaveDrain:
                 self._release(name)
 
     async def _query_until_drained(self) -> None:
-        for offset in TRIES:
+        for offset in chain(TRIES, count(TRIES[-1] + QUERY_INTERVAL, QUERY_INTERVAL)):
             with trio.move_on_at(self._began + offset):
                 await self._done.wait()
             self._forget_absent()
             if self._done.is_set():
                 return
-            request = QueryRequest(
-                name=DRAIN, tags={TAG: "."}, wants_acks=False, timeout=self.deadline - trio.current_time()
-            )
+            timeout = min(self.deadline - trio.current_time(), BUDGET)
+            request = QueryRequest(name=DRAIN, tags={TAG: "."}, wants_acks=False, timeout=timeout)
             with suppress(LocalProtocolError):  # too many queries are running; the next attempt may succeed
                 self._queries.ask(request, self._on_response)
-        await self._done.wait()
 
     def _on_response(self, effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-        if isinstance(effect, QueryAnswered) and effect.origin in self._pending:
-            if effect.payload not in (DRAINED, NOT_MINE):
-                self._busy.append(effect.origin)
+        if not isinstance(effect, QueryAnswered) or effect.origin not in self._pending:
+            return
+        if effect.payload in (DRAINED, NOT_MINE):
+            self._busy.discard(effect.origin)
+        else:
+            self._busy.add(effect.origin)
+        has_requests = effect.payload.startswith(CUT)
+        can_query_again = self.deadline - trio.current_time() > QUERY_INTERVAL
+        if not (has_requests and can_query_again):
             self._release(effect.origin)
 
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:

@@ -17,6 +17,7 @@ OTHER_AGENT_OPTIONS: OptionGroups = {
     "Commands and event handlers": ("rpc_addr", "rpc_auth", "event_handlers", "event_handler_timeout"),
     "Stopping and restarting": (
         "leave_on_terminate",
+        "leave_timeout",
         "skip_leave_on_interrupt",
         "snapshot_path",
         "rejoin_after_leave",

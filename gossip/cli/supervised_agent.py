@@ -16,7 +16,6 @@ from contextlib import suppress
 from ipaddress import ip_address
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.leave_drain import BUDGET
 from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
@@ -54,7 +53,7 @@ def wait_until_joinable(config: AgentConfig, port_timeout: float, *, needs_addre
     # The readiness notification closes its descriptor, and the application may open its port after that.
     check_ready_fd(config.ready_fd)
     parent = None if config.ready_fd is None else os.dup(config.ready_fd)
-    _report(parent, f"{reports.SETTINGS} {BUDGET} {config.log_format}")
+    _report(parent, f"{reports.SETTINGS} {config.leave_timeout:f} {config.log_format}")
     while needs_address and not _has_address():
         time.sleep(MAX_POLL_INTERVAL / 2)
     ports = application_ports(config, os.environ, needs_service=port_timeout == math.inf)

@@ -17,6 +17,7 @@ AREAS = {
     "tests/unit/wire": ["gossip/wire/*"],
     "tests/unit/swim": ["gossip/swim/*"],
     "tests/unit/serf": ["gossip/serf/*"],
+    "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
     "tests/unit/lb/render": ["lb/haproxy/render/*"],
     "tests/unit/drain tests/unit/deploy tests/unit/lb/deploy tests/unit/lb/queries tests/unit/lb/status": [

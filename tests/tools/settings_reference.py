@@ -73,6 +73,22 @@ These settings apply to `gossip-lb run`, `gossip-lb check` and `gossip-lb stop-h
 - In the `--lb-config` TOML file, the keys go into the table `[lb]`.
 - The environment variable is `GOSSIP_LB_` followed by the key in upper case, such as `GOSSIP_LB_LISTEN`.
 """
+RUN = """
+## Settings of gossip run
+
+`gossip run` reads the agent's variables and files. If the image's `STOPSIGNAL` is not TERM, INT or QUIT, also
+set the variable `GOSSIP_STOP_SIGNAL` to that signal, such as `WINCH`.
+
+A container with `gossip run` differs from the same container without it only in these ways:
+
+- The application gets a stop signal after the drain, which takes at most `leave_timeout`. Further stop
+  signals during the drain are dropped. A terminal's Ctrl-C reaches the application without a drain.
+- The application is not process 1. As with `docker run --init`, a signal without a handler ends it.
+- Under a shell-form `CMD`, the server gets the signals instead of the shell.
+- The agent logs to standard error. It joins, and opens its ports, when a service's port is open. Without a
+  service, it joins at once.
+- If the agent's settings are invalid, the application is stopped, and the exit code is 2.
+"""
 ABSENT = """
 ## Unsupported Serf settings
 
@@ -92,6 +108,7 @@ def reference() -> str:
             INTRODUCTION,
             AGENT,
             *_table(AgentConfig, AGENT_PREFIX, with_serf=True),
+            RUN,
             BALANCER,
             *_table(LbConfig, LB_PREFIX, with_serf=False),
             ABSENT,

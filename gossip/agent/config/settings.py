@@ -48,6 +48,8 @@ MAX_USER_EVENT_BYTES = 9 * 1024
 """The highest user event size limit that Serf allows."""
 MAX_DATAGRAM_BYTES = 60_000
 """Upper bound for the query size limits, because a query or a response must fit into one datagram."""
+LEAVE_TIMEOUT = 7.5
+"""Default seconds for a leave. Docker kills a container after ten, and the application needs some of them."""
 LOG_FORMATS = ("logfmt", "json")
 LOG_LEVELS = ("TRACE", "DEBUG", "INFO", "WARN", "ERR")
 
@@ -394,6 +396,16 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     leave_on_terminate: Annotated[
         bool, Setting("Leave gracefully on SIGTERM.", "--leave-on-terminate", serf=Serf.KEY)
     ] = True
+    leave_timeout: Annotated[
+        Duration,
+        Setting(
+            "Time limit for a graceful leave, including the drain. "
+            "Keep it below the stop timeout of Docker or systemd.",
+            "--leave-timeout",
+            "DURATION",
+            at_least=4,
+        ),
+    ] = Seconds(LEAVE_TIMEOUT)
     skip_leave_on_interrupt: Annotated[
         bool,
         Setting(

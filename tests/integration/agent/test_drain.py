@@ -107,11 +107,21 @@ async def test_unresponsive_load_balancer_delays_the_leave_only_until_the_deadli
     assert logged(caplog)["leaving while load balancers use this server"].silent == "lb"
 
 
-async def test_unfinished_requests_are_reported(caplog):
+async def test_unfinished_requests_are_reported(autojump_clock, caplog):
     async with running("web", "127.1.40.10") as web, running("lb", "127.1.40.11", tags=TAGGED) as lb:
         respond_with(lb, CUT + b" 3")
         await leave(web, lb)
     assert logged(caplog)["leaving while load balancers use this server"].busy == "lb"
+
+
+async def test_longer_leave_timeout_waits_for_requests_beyond_the_default(autojump_clock, caplog):
+    async with (
+        running("web", "127.1.40.94", leave_timeout=60) as web,
+        running("lb", "127.1.40.95", tags=TAGGED) as lb,
+    ):
+        respond_with(lb, *[CUT + b" 1"] * 12, DRAINED)
+        assert 2 * BUDGET < await leave(web, lb) < 60
+    assert "drained by the load balancers" in logged(caplog)
 
 
 async def test_a_load_balancer_that_leaves_as_well_is_not_waited_for(caplog):

@@ -27,6 +27,13 @@ def path(tmp_path):
     return path
 
 
+def test_holds_go_to_shared_memory_without_a_writable_runtime_directory(tmp_path, monkeypatch):
+    monkeypatch.setattr("gossip.agent.state.holds_file.SHARED_MEMORY", str(tmp_path))
+    path = holds_path({"XDG_RUNTIME_DIR": str(tmp_path / "missing")}, "web-1", "127.0.0.1:7946")
+    write_holds(path, [DRAIN])
+    assert (path.parent.parent, read_holds(path)) == (tmp_path, [DRAIN])
+
+
 def test_holds_are_read_back_until_they_end(path):
     assert read_holds(path) == [DRAIN, WAITING, RUNNING]
     write_holds(path, [])

@@ -2,15 +2,18 @@
 
 import threading
 from collections import Counter
+from functools import partial
 from http.client import HTTPConnection
 
 import pytest
 import trio
 
+from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent
 from gossip.drain.protocol import ALL, DRAIN, LAST, out_name
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
+from tests.integration.lb import run_harness
 from tests.integration.lb.drain.responder_harness import STICKY, farm
 from tests.integration.lb.sync.runtime_update_harness import answers as responding_servers
 from tests.integration.lb.sync.runtime_update_harness import serve
@@ -22,8 +25,8 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
 def set_budget(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
     """Let leaves take this long: on a busy machine longer than in reality."""
-    for module in ("gossip.agent.leave_drain", "gossip.agent.agent"):
-        monkeypatch.setattr(f"{module}.BUDGET", seconds)
+    monkeypatch.setattr(run_harness, "AgentConfig", partial(AgentConfig, leave_timeout=seconds))
+    monkeypatch.setattr("gossip.agent.leave_drain.BUDGET", seconds)
     monkeypatch.setattr("lb.queries.open_queries.MAX_WAIT", seconds)
 
 
