@@ -48,7 +48,12 @@ def test_each_configuration_enables_only_its_own_components(configuration):
 def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule():
     config = run("Lifeguard").config
     assert config == replace(
-        SwimConfig.lan(), fast_gossip_rate=0, suspicion_mult=5, confirmations=3, memberlist_gossip=True
+        SwimConfig.lan(),
+        fast_gossip_rate=0,
+        direct_rate=0,
+        suspicion_mult=5,
+        confirmations=3,
+        memberlist_gossip=True,
     )
 
 
