@@ -5,6 +5,7 @@ from functools import partial
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from gossip.agent.leave_drain import BUDGET, RESTART_TIME
 from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
@@ -49,8 +50,9 @@ def logged(caplog):
 
 
 async def test_load_balancer_gets_changes_and_queries_without_gossip(monkeypatch):
-    an_hour = partial(SwimConfig, gossip_interval=3600.0, probe_interval=3600.0)
-    monkeypatch.setattr(SwimConfig, "local", an_hour)
+    without_ticks = replace(SwimConfig.local(), gossip_interval=3600.0, probe_interval=3600.0)
+    monkeypatch.setattr(SwimConfig, "local", lambda: without_ticks)
+    monkeypatch.setattr("gossip.swim.fast_gossip.QUIET_PERIOD", 3600.0)  # no rounds either
     async with running("lb", "127.1.40.91", tags=TAGGED) as balancer, running("db", "127.1.40.92") as seed:
         heard = respond_with(balancer)
         await join(seed, balancer)
