@@ -334,15 +334,15 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     min_backends: Annotated[
         int,
         Setting(
-            "Minimum number of servers in each backend. A failure of their agents never removes these last "
-            "servers.",
+            "Older name of `min_servers`, which applies if both are set.",
             at_least=1,
         ),
     ] = SETTLE.min_backends
     min_servers: Annotated[
         int | None,
         Setting(
-            "Another name for `min_backends`. If both are set, this one applies.",
+            "Minimum number of servers in each backend. A failure of their agents never removes these last "
+            "servers.",
             default="`min_backends`",
             at_least=1,
         ),

@@ -173,9 +173,8 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
     last server of a backend stays in rotation until another server is available. The output shows the result
     on each load balancer.
 
-    'gossip drain' is different: it runs on the host itself, can drain single services, waits for requests to
-    finish, and ends when that host reboots. Undo 'gossip drain' with 'gossip undrain', and
-    'gossip-lb drain' with 'gossip-lb undrain'.
+    'gossip drain' is different: it runs on the host itself, waits for requests to finish, and has its own
+    'gossip undrain'.
     """
     return _set_drained("drain", name, output_format, lb_config_file, flags)
 

@@ -211,7 +211,8 @@ def template() -> int:
 def demo(keep: bool, rate: float, plain: bool) -> int:
     """Watch HAProxy follow a local cluster while it serves requests.
 
-    Five servers join. Then one server is killed, and another leaves gracefully.
+    Five servers join. One is deployed, one is killed, and one leaves gracefully. If Serf is installed, a
+    Serf agent then adds a server.
     """
     from lb.demo.runner import run_demo
 

@@ -8,8 +8,7 @@ from msgspec import Struct
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import ENVIRONMENT_PREFIX as AGENT_PREFIX
-from gossip.settings import unsupported
-from gossip.settings.setting import Declared, Serf, settings_of
+from gossip.settings.setting import Declared, Serf, Words, settings_of
 from lb.config import LbConfig
 from lb.config_loader import ENVIRONMENT_PREFIX as LB_PREFIX
 
@@ -30,8 +29,8 @@ The name of a setting's flag is also accepted as the key and in the variable, wi
 does not apply to an opposite flag, such as `--no-docker`. The value has the same type under both names.
 For example, `--node` is `node` or
 `node_name` in a TOML file, and `GOSSIP_NODE` or `GOSSIP_NODE_NAME`. It is an error to give the two names
-different values in one file, or in the environment. Versions before 0.2.0 accept only the key in the tables
-below. In `[lb]`, write `backends` instead of `backend` if the file has `[lb.backend.NAME]` tables.
+different values in one file, or in the environment. In `[lb]`, write `backends` instead of `backend`
+if the file has `[lb.backend.NAME]` tables.
 
 If a setting is given more than once, the later source in this list wins:
 
@@ -51,7 +50,9 @@ Values follow these rules:
 
 - A duration is a number of seconds, or is in Go's notation, such as `1m30s`.
 - Whitespace and one pair of quotes around a value are removed.
-- An empty value counts as not set, unless the table says otherwise.
+- An empty value counts as not set, unless the table says otherwise. This does not apply to the keys of
+  `[lb.https]`, `[lb.backend.NAME]` and `[lb.haproxy]`.
+- In a variable, list entries and `KEY=VALUE` pairs are separated by commas, unless the table says otherwise.
 - Flags can also be written with one dash, as `-flag value` or `-flag=value`.
 """
 AGENT = """
@@ -89,15 +90,13 @@ A container with `gossip run` differs from the same container without it only in
   service, it joins at once.
 - If the agent's settings are invalid, the application is stopped, and the exit code is 2.
 """
-ABSENT = """
-## Unsupported Serf settings
+WITHOUT_EFFECT = """
+## Settings without an effect
 
-The agent rejects these Serf keys and flags with a one-line error. A JSON file may have such a key if its
-value is empty or `false`.
-For monitoring, set `--http` and scrape the [Prometheus metrics](../howto/watch-a-cluster.md) at `/metrics`.
+These keys are accepted so that existing files keep working: {keys}.
 
-| Serf | use instead |
-|---|---|
+The agent rejects [Serf's settings for syslog and statsd](../serf-compatibility.md#absent), unless their
+value in a JSON file is empty or `false`.
 """
 
 
@@ -111,8 +110,7 @@ def reference() -> str:
             RUN,
             BALANCER,
             *_table(LbConfig, LB_PREFIX, with_serf=False),
-            ABSENT,
-            *(f"| `{name}` | {advice} |\n" for name, advice in unsupported.everything()),
+            WITHOUT_EFFECT.format(keys=", ".join(_keys_without_effect())),
         )
     )
 
@@ -122,9 +120,19 @@ def _table(kind: type[Struct], prefix: str, *, with_serf: bool) -> Iterator[str]
     yield "\n"
     yield from _row(("key", "flag", "default", "meaning", *serf))
     yield from _row(["---"] * (5 if with_serf else 4))
-    for item in settings_of(kind).values():
+    for item in filter(_has_effect, settings_of(kind).values()):
         cells = (f"`{item.name}`", _flag(item), item.default_text or "none", _meaning(item), _serf(item))
         yield from _row(cells if with_serf else cells[:-1])
+
+
+def _has_effect(item: Declared) -> bool:
+    return "has no effect" not in item.setting.help.lower()
+
+
+def _keys_without_effect() -> Iterator[str]:
+    for item in (*settings_of(AgentConfig).values(), *settings_of(LbConfig).values()):
+        if not _has_effect(item):
+            yield f"`{item.name}`"
 
 
 def _row(cells: Iterable[str]) -> Iterator[str]:
@@ -149,9 +157,8 @@ def _meaning(item: Declared) -> str:
         text += f" At most {setting.at_most:g}{unit}."
     if setting.above is not None:
         text += f" More than {setting.above:g}{unit}."
-    if (item.is_list or item.is_map) and not setting.is_table:
-        what = "KEY=VALUE, separated by commas" if item.is_map else setting.words.value
-        text += f" In a variable: {what}."
+    if item.is_list and setting.words is not Words.COMMAS:
+        text += f" In a variable: {setting.words.value}."
     marks = [word for word, is_so in (("adds", setting.adds), ("live", setting.is_live)) if is_so]
     return f"{text} ({', '.join(marks)})" if marks else text
 

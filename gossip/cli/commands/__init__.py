@@ -95,10 +95,6 @@ class LazyGroup(SerfGroup):
 def cli(ctx: click.Context) -> None:
     """Run and control the agent that advertises this host's services to a cluster.
 
-    'gossip drain' runs on the host that you want to drain. It waits for requests to finish, and lasts until
-    'gossip undrain' or until the host reboots. 'gossip-lb drain NAME' runs on a load balancer, does not
-    wait, and survives reboots. Each is undone only by the 'undrain' of the same program.
-
     The agent speaks Serf's protocols, and flags may be written with one dash as in Serf. Run 'gossip COMMAND
     --help' for the details of a command.
     """

@@ -95,7 +95,7 @@ def keys_of(host: Host) -> dict[str, str]:
 def test_rotated_key_survives_restarts_and_a_key_replaced_by_hand_wins(site: Site) -> None:
     balancer, web = site
     old = web.sh(f"cat {KEY_FILE}")
-    output = web.sh(documented("howto/operate-an-agent.md", "Rotate the key"))
+    output = web.sh(documented("howto/keys.md", "Rotate the key"))
     log.info(output)
     assert "note:" not in output
     (new,) = keys_of(web)
@@ -144,7 +144,7 @@ def test_key_named_in_the_settings_is_used_and_can_be_rotated(site: Site, settin
     if KEY_FILE not in setting:
         web.sh(f"rm {KEY_FILE}")
     restart(site)
-    web.sh(documented("howto/operate-an-agent.md", "Rotate the key"))
+    web.sh(documented("howto/keys.md", "Rotate the key"))
     rotated = keys_of(web)
     restart(site)
     assert keys_of(web) == rotated
