@@ -4,48 +4,55 @@
 ARG BASE=debian:bookworm-slim
 ARG PYTHON_BASE=python:3.11-slim-bookworm
 
-# /opt/gossip contains the libraries, programs and s6 service directories. It works in any image that has the
-# same Python version on its PATH. The programs name that version, because an application may install another
-# python3.
-# /opt/gossip-haproxy is the same tree with HAProxy's service directories. The trees are merged here because
-# some storage drivers lose a COPY over an existing file with the same size and modification time.
-FROM ${PYTHON_BASE} AS gossip
-COPY images/requirements.lock /tmp/
-RUN pip install --no-cache-dir --disable-pip-version-check --no-compile --only-binary :all: --require-hashes \
-      --target /opt/gossip/lib -r /tmp/requirements.lock \
- && rm -rf /opt/gossip/lib/bin /opt/gossip/lib/*/_tests
+FROM ${BASE} AS tools
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev patchelf python3 python3-pip
+
+# /opt/gossip needs nothing from the image that contains it. It comes from two stages, so that a change of
+# gossip's sources rebuilds only the second, small one. Bytecode omits column positions, which cost memory.
+FROM tools AS runtime
+COPY images/runtime images/requirements.lock deploy/package/bytecode.py deploy/package/pruning.py /tmp/build/
+RUN python3 -X no_debug_ranges /tmp/build/build.py
+
+FROM tools AS sources
 COPY . /tmp/source
 RUN cd /tmp/source \
- && python3 -c 'import runpy; print(runpy.run_path("gossip/version.py")["build"](), end="")' > /tmp/version.txt \
- && mv /tmp/version.txt gossip/ \
- && mv gossip lb /opt/gossip/lib/ && mv images/gossip/* /opt/gossip/ \
- && sed -i "1s/python3$/$(python3 -c 'import sys; print("python%d.%d" % sys.version_info[:2])')/" /opt/gossip/bin/* \
- && python3 -X no_debug_ranges deploy/package/bytecode.py /opt/gossip/lib \
- && cp -a /opt/gossip /opt/gossip-haproxy && cp -R --remove-destination images/haproxy/s6 /opt/gossip-haproxy/
+ && python3 -B -c 'import runpy; print(runpy.run_path("gossip/version.py")["build"](), end="")' > /tmp/version.txt \
+ && mv /tmp/version.txt gossip/ && mv LICENSE gossip/ \
+ && mkdir -p /opt/gossip/lib && mv gossip lb /opt/gossip/lib/ \
+ && python3 -X no_debug_ranges deploy/package/bytecode.py --unchecked /opt/gossip/lib \
+ && chmod -R u=rwX,go=rX /opt/gossip
 
-# The official Python images have no bytecode for the standard library, so every agent would compile it at
-# startup. The imports below compile it once.
+# The agent alone: for use as a sidecar, and the source of /opt/gossip for other images. The base image's
+# shell and Python are for event handlers.
+FROM ${PYTHON_BASE} AS agent
+COPY --from=runtime /opt/gossip /opt/gossip
+COPY --from=sources /opt/gossip /opt/gossip
+ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 GOSSIP_SETTINGS_DIR=/etc/gossip
+USER 1000:1000
+ENTRYPOINT ["gossip", "agent"]
 
 # An example of a web server with the agent in its image.
 FROM ${PYTHON_BASE} AS web
-RUN apt-get update && apt-get install -y --no-install-recommends s6 \
- && rm -rf /var/lib/apt/lists/* && chmod 1777 /run
-COPY --from=gossip /opt/gossip /opt/gossip
-RUN python3 -c 'import sys; sys.path[0] = "/opt/gossip/lib"; import gossip.agent.service, gossip.cli.commands'
+# The official Python images have no bytecode, so the application would compile these modules at every start.
+RUN python3 -c 'import http.server, json' && chmod 1777 /run
+COPY --from=runtime /opt/gossip /opt/gossip
+COPY --from=sources /opt/gossip /opt/gossip
 COPY images/web /srv/app
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PORT=8000 \
     GOSSIP_TAGS=role=backend,port=8000 GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
-# One check watches a healthy container for five minutes. gossip/bin/healthcheck explains these times.
+# One check watches a healthy container for five minutes. README.md explains these times.
 HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
 ENTRYPOINT ["init"]
 CMD ["python3", "/srv/app/app.py"]
 
-# HAProxy with gossip-lb.
+# HAProxy with gossip-lb, under s6. Both use Debian's libraries, so gossip-lb runs on Debian's Python.
 FROM ${BASE} AS haproxy
 RUN apt-get update && apt-get install -y --no-install-recommends haproxy python3 s6 \
  && rm -rf /var/lib/apt/lists/* && chmod 1777 /run && install -d -o 1000 -g 1000 /run/haproxy
-COPY --from=gossip /opt/gossip-haproxy /opt/gossip
+COPY --from=runtime /opt/gossip/lib /opt/gossip/lib
+COPY images/haproxy /opt/gossip
+COPY --from=sources /opt/gossip /opt/gossip
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \
     GOSSIP_LB_CONFIG_PATH=/run/haproxy/haproxy.cfg GOSSIP_LB_LISTEN=:8080 GOSSIP_LB_MIN_RELOAD_INTERVAL=1s \
     GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
@@ -53,11 +60,3 @@ USER 1000:1000
 HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
 ENTRYPOINT ["init"]
 CMD ["haproxy", "-W", "-db", "-S", "/run/haproxy/master.sock,mode,600", "-f", "/run/haproxy/haproxy.cfg"]
-
-# The agent alone: for use as a sidecar, and the source of /opt/gossip for other images.
-FROM ${PYTHON_BASE} AS agent
-COPY --from=gossip /opt/gossip /opt/gossip
-RUN python3 -c 'import sys; sys.path[0] = "/opt/gossip/lib"; import gossip.agent.service, gossip.cli.commands'
-ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 GOSSIP_SETTINGS_DIR=/etc/gossip
-USER 1000:1000
-ENTRYPOINT ["gossip", "agent"]

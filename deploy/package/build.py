@@ -12,6 +12,7 @@ from shutil import ignore_patterns
 from subprocess import PIPE
 
 from manuals import write_manuals
+from pruning import UNUSED
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -25,13 +26,6 @@ PLATFORMS = ("--platform=manylinux_2_28_x86_64", "--platform=manylinux2014_x86_6
 """The platforms for pip, which would otherwise choose wheels for the build machine's glibc."""
 BALANCERS = ("lb", "jinja2*", "markupsafe*")
 """Libraries that only gossip-lb needs."""
-UNUSED = ignore_patterns(
-    *("__pycache__", "bin", "site-packages", "test", "tests", "_tests", "config-*", "*.a", "*.pyi"),
-    *("distutils", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "sqlite3", "tkinter", "turtle*", "venv"),
-    *("__phello__", "cgi.py", "macholib"),
-    *("*test*.so", "_crypt.*", "_curses*.so", "_sqlite3.*", "_tkinter.*", "nis.*", "readline.*", "xx*"),
-)
-"""Parts of the interpreter and the libraries that neither program uses."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/{}",
     "zsh": "usr/share/zsh/vendor-completions/_{}",
@@ -86,8 +80,8 @@ def install(prefix: Path) -> Path:
 
     (standard,) = (INTERPRETER / "lib").glob("python3.??")
     libraries = prefix / "lib" / standard.name / "site-packages"
-    shutil.copytree(standard, libraries.parent, ignore=UNUSED)
-    shutil.copytree(found, libraries, ignore=UNUSED)
+    shutil.copytree(standard, libraries.parent, ignore=ignore_patterns(*UNUSED))
+    shutil.copytree(found, libraries, ignore=ignore_patterns(*UNUSED))
     (prefix / "bin").mkdir()
     shutil.copy(python, prefix / "bin")
     for library in (INTERPRETER / "lib").glob("*.so.*"):

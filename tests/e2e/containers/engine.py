@@ -19,6 +19,7 @@ from tests.support.paths import ROOT
 from tests.support.waiting import NotReadyError
 
 BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
+BUNDLED_PYTHON = "/opt/gossip/runtime/gossip-runtime"
 PROJECT_LABEL = "com.docker.compose.project"
 COMMAND_TIMEOUT = 60.0
 BUILD_TIMEOUT = 600.0

@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 
 from lb.demo.load import Load, LoadTarget, Tally
-from tests.e2e.containers.engine import Address, Images, Standalone, docker
+from tests.e2e.containers.engine import BUNDLED_PYTHON, Address, Images, Standalone, docker
 from tests.e2e.containers.sender import send
 from tests.support.waiting import eventually
 
@@ -49,7 +49,7 @@ def requests_within(
     `others` lists additional kinds of request, each as a method, a path and a rate.
     """
     tally = Tally()
-    options = ("-v", f"{SENDER}:/sender.py:ro", "-e", "PYTHONPATH=/opt/gossip/lib", "--entrypoint", "python3")
+    options = ("-v", f"{SENDER}:/sender.py:ro", "--entrypoint", BUNDLED_PYTHON)
     sender = Standalone(network, f"{images.prefix}-web", network)
     command = ("/sender.py", *map(str, address), str(rate), *others)
     with sender.start(*command, options=options) as container:

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ComposeSite, Standalone
+from tests.e2e.containers.engine import ComposeSite, Container, Standalone, docker
+from tests.e2e.containers.site import get
+from tests.e2e.containers.supervision_harness import is_ready
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
@@ -20,6 +22,13 @@ MISTAKES = [
     ("haproxy", {"GOSSIP_LB_LISTEN": "foo"}, 2, "bind 'foo': write it like *:80"),
     ("haproxy", {"GOSSIP_LB_CONFIG_PATH": "/etc/haproxy/haproxy.cfg"}, 2, "Read-only file system"),
 ]  # fmt: skip
+
+
+def serves(balancer: Container) -> bool:
+    try:
+        return "host" in get((balancer.address, 8080))
+    except OSError:
+        return False
 
 
 @pytest.mark.parametrize(("target", "variables", "code", "line"), MISTAKES)
@@ -49,11 +58,33 @@ def test_config_mounted_as_a_single_file_is_rejected(
         assert "mount the directory /etc/haproxy instead of the file" in container.logs
 
 
-def test_root_file_system_without_a_writable_run_is_rejected(standalone: Standalone) -> None:
-    with standalone.start(options=("--tmpfs", "/run:ro")) as container:
+def test_balancer_without_a_writable_run_is_rejected(starter: Callable[[str], Standalone]) -> None:
+    with starter("haproxy").start(options=("--tmpfs", "/run:ro")) as container:
         eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == 2
         assert "cannot write to /run: mount a tmpfs there" in container.logs
+
+
+def test_balancer_restarted_with_a_typo_serves_its_last_servers_until_the_typo_is_corrected(
+    starter: Callable[[str], Standalone], tmp_path: Path
+) -> None:
+    tmp_path.chmod(0o755)
+    settings = tmp_path / "lb.toml"
+    settings.write_text("[lb]\n")
+    options = ("--network-alias", "typo-lb", "-v", "/run/haproxy", "-v", f"{tmp_path}:/etc/gossip:ro")
+    with (
+        starter("haproxy").start(options=options) as balancer,
+        starter("web").start(options=("-e", "GOSSIP_RETRY_JOIN=typo-lb")) as web,
+    ):
+        eventually(lambda: balancer.execute("grep", web.id, "/run/haproxy/.lb.good"), 60, "web is saved")
+        settings.write_text("[lb]\nlisen = 1\n")
+        docker("restart", balancer.id)
+        eventually(lambda: "haproxy keeps its last servers" in balancer.logs, 60, "the typo is reported")
+        assert "unknown key 'lisen'" in balancer.logs
+        eventually(lambda: serves(balancer), 60, "the site serves")
+        assert not is_ready(balancer)
+        settings.write_text("[lb]\n")
+        eventually(lambda: is_ready(balancer), 60, "gossip-lb runs again")
 
 
 def test_agents_with_different_keys_say_so_and_stay_apart(

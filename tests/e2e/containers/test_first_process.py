@@ -17,8 +17,8 @@ from tests.support.waiting import eventually
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
 """An application without a port counts as ready as soon as it runs."""
 GET = """import http.client, sys
-connection = http.client.HTTPConnection("slow-lb", 8080, timeout=10)
-connection.request("GET", "/?delay=" + sys.argv[1])
+connection = http.client.HTTPConnection(sys.argv[1], timeout=10)
+connection.request("GET", "/?delay=" + sys.argv[2])
 print(connection.getresponse().status)"""
 REQUESTS_AT_SERVERS = """python3 -c 'import socket
 master = socket.socket(socket.AF_UNIX)
@@ -42,7 +42,7 @@ def test_application_that_ignores_sigterm_is_killed_within_the_grace_time(standa
     with standalone.start(
         "sh", "-c", "trap '' TERM; while :; do sleep 1; done", options=NO_PORT
     ) as container:
-        eventually(lambda: is_ready(container, "agent"), 60, "the agent is ready")
+        eventually(lambda: is_ready(container), 60, "the agent is ready")
         container.stop(grace=60)
         assert container.exit_code == 137
         assert "stopped" in container.logs
@@ -59,10 +59,10 @@ def test_agent_is_not_restarted_after_a_leave_and_the_application_keeps_serving(
     standalone: Standalone,
 ) -> None:
     with standalone.start() as container:
-        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
+        eventually(lambda: is_ready(container), what="the agent is ready")
         container.execute("gossip", "leave")
         eventually(lambda: "is not restarted" in container.logs, what="the agent has left")
-        assert is_ready(container, "app")
+        assert container.execute("python3", "-c", GET, "127.0.0.1:8000", "0") == "200"
         assert container.stop() < 10
         assert container.exit_code == 0
 
@@ -73,14 +73,14 @@ def test_agent_is_not_restarted_after_a_leave_and_the_application_keeps_serving(
 )
 def test_signal_to_the_container_reaches_the_agent(standalone: Standalone, number: str, effect: str) -> None:
     with standalone.start() as container:
-        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
+        eventually(lambda: is_ready(container), what="the agent is ready")
         docker("kill", "-s", number, container.id)
         eventually(lambda: effect in container.logs, 20, f"the agent obeys SIG{number}")
 
 
 def test_shutdown_log_lines_have_timestamps(standalone: Standalone) -> None:
     with standalone.start() as container:
-        eventually(lambda: is_ready(container, "agent"), what="the agent is ready")
+        eventually(lambda: is_ready(container), what="the agent is ready")
         container.stop()
         assert re.search(
             r"^ts=\d{4}-\d\d-\d\dT\S+Z level=info logger=init msg=\"stopped\" exit_code=0$",
@@ -90,10 +90,10 @@ def test_shutdown_log_lines_have_timestamps(standalone: Standalone) -> None:
 
 
 def test_balancer_image_has_every_service_file_of_its_source(starter: Callable[[str], Standalone]) -> None:
-    source = ROOT / "images/haproxy/s6"
+    source = ROOT / "images/haproxy"
     with starter("haproxy").start("60", options=("--entrypoint", "sleep")) as container:
         for file in filter(Path.is_file, source.rglob("*")):
-            built = container.execute("cat", f"/opt/gossip/s6/{file.relative_to(source)}")
+            built = container.execute("cat", f"/opt/gossip/{file.relative_to(source)}")
             assert built == file.read_text().strip(), file
 
 
@@ -104,8 +104,10 @@ def test_stopped_balancer_finishes_a_slow_request(starter: Callable[[str], Stand
         starter("web").start(options=("-e", "GOSSIP_RETRY_JOIN=slow-lb")) as web,
         ThreadPoolExecutor(1) as pool,
     ):
-        eventually(lambda: web.execute("python3", "-c", GET, "0") == "200", 60, "the site serves")
-        status = pool.submit(web.execute, "python3", "-c", GET, "4")
+        eventually(
+            lambda: web.execute("python3", "-c", GET, "slow-lb:8080", "0") == "200", 60, "the site serves"
+        )
+        status = pool.submit(web.execute, "python3", "-c", GET, "slow-lb:8080", "4")
         eventually(
             lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", what="the request has begun"
         )

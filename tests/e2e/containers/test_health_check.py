@@ -42,9 +42,7 @@ def watched(standalone: Standalone) -> Iterator[Container]:
         yield container
 
 
-@pytest.mark.parametrize(
-    "fault", ["touch /run/close", "touch /run/hang", "s6-svc -d /run/service/agent"], ids=str
-)
+@pytest.mark.parametrize("fault", ["touch /run/close", "touch /run/hang", "gossip leave"], ids=str)
 def test_watched_container_becomes_unhealthy(watched: Container, fault: str) -> None:
     watched.execute(*fault.split())
     wait_for_status(watched, "unhealthy")

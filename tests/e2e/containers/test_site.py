@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 
 from gossip.version import RELEASE, SHOWN_DIGITS, commit_of
-from tests.e2e.containers.engine import ROOT, ComposeSite
+from tests.e2e.containers.engine import BUNDLED_PYTHON, ROOT, ComposeSite
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import get, is_served_by, names
 from tests.support.waiting import eventually
@@ -54,19 +54,18 @@ def test_version_in_a_container_names_the_commit(site: ComposeSite) -> None:
 def test_an_agent_compiles_nothing_as_it_starts(site: ComposeSite) -> None:
     script = """
 import os, sys
-sys.path[0] = "/opt/gossip/lib"
+sys.path.insert(0, "/opt/gossip/lib")
 import gossip.agent.service
 files = [getattr(module, "__cached__", None) for module in list(sys.modules.values())]
 print([file for file in files if file and not os.path.exists(file)])
 """
-    for container in (site.container("haproxy"), *site.containers("web")):
-        assert container.execute("python3", "-c", script) == "[]"
+    assert site.container("haproxy").execute("python3", "-c", script) == "[]"
+    assert site.containers("web")[0].execute(BUNDLED_PYTHON, "-c", script) == "[]"
 
 
 def test_an_agent_keeps_no_docstrings_and_its_commands_have_their_help(site: ComposeSite) -> None:
     web = site.containers("web")[0]
-    script = 'import sys; sys.path[0] = "/opt/gossip/lib"; import trio; print(trio.run.__doc__)'
-    assert web.execute("python3", "-c", script) == "None"
+    assert web.execute(BUNDLED_PYTHON, "-c", "import trio; print(trio.run.__doc__)") == "None"
     assert "Take this host's services out" in web.execute("gossip", "drain", "--help")
 
 

@@ -7,21 +7,13 @@ import pytest
 from tests.e2e.containers.engine import ComposeSite, Container
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
-from tests.e2e.containers.supervision_harness import is_ready
+from tests.e2e.containers.supervision_harness import is_ready, kill, pid
 from tests.support.waiting import eventually
 
 SUSPICION = 3.0
 """In the `lan` profile, a suspicion lasts 4 s. The restarted agent must refute it within that time."""
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
-
-
-def pid(container: Container, service: str) -> str:
-    return container.execute("s6-svstat", "-o", "pid", f"/run/service/{service}")
-
-
-def kill(container: Container, service: str) -> None:
-    container.execute("sh", "-c", f"kill -9 $(s6-svstat -o pid /run/service/{service})")
 
 
 def zombies(container: Container) -> int:
@@ -34,7 +26,7 @@ def test_killed_agent_is_back_before_a_member_sees_it_failed(site: ComposeSite) 
     marks = {witness: len(witness.logs) for witness in (balancer, other)}
     kill(web, "agent")
     seconds = eventually(
-        lambda: is_ready(web, "agent") and pid(web, "agent") != before, what="the agent is back", interval=0.1
+        lambda: is_ready(web) and pid(web, "agent") != before, what="the agent is back", interval=0.1
     )
     eventually(
         lambda: set(web.members().values()) == {"alive"} and len(web.members()) == 3, what="it has joined"
@@ -52,7 +44,7 @@ def test_killed_application_is_out_of_rotation_until_it_serves_again(site: Compo
     before = pid(web, "app")
     with requests(site.address(), 50.0) as tally:
         kill(web, "app")
-        eventually(lambda: is_ready(web, "app") and pid(web, "app") != before, what="the application is back")
+        eventually(lambda: is_ready(web) and pid(web, "app") != before, what="the application is back")
         eventually(lambda: is_served_by(site, names(site)), what="both serve again")
     assert tally.failed == 0, tally.failures
     assert "the application exited: restarting it" in web.logs
@@ -62,7 +54,7 @@ def test_killed_haproxy_comes_back_with_its_servers(site: ComposeSite) -> None:
     balancer = site.container("haproxy")
     before = pid(balancer, "app")
     kill(balancer, "app")
-    eventually(lambda: pid(balancer, "app") not in (before, "-1"), what="haproxy is started again")
+    eventually(lambda: pid(balancer, "app") not in (before, ""), what="haproxy is started again")
     eventually(lambda: is_served_by(site, names(site)), what="both web containers serve")
     assert zombies(balancer) == 0
 
@@ -72,7 +64,7 @@ def test_killing_gossip_lb_does_not_affect_haproxy(site: ComposeSite) -> None:
     haproxy, agent = pid(balancer, "app"), pid(balancer, "agent")
     with requests(site.address(), 50.0) as tally:
         kill(balancer, "agent")
-        eventually(lambda: is_ready(balancer, "agent") and pid(balancer, "agent") != agent, what="it is back")
+        eventually(lambda: is_ready(balancer) and pid(balancer, "agent") != agent, what="it is back")
         eventually(lambda: set(balancer.members().values()) == {"alive"}, what="it has joined")
     assert pid(balancer, "app") == haproxy
     assert tally.failed == 0, tally.failures
