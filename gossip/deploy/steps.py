@@ -349,7 +349,7 @@ class Steps:
             if unhealthy := poll.having(Verdict.UNHEALTHY):
                 raise HealthCheckError(f"the soak failed: {reasons(unhealthy)}")
             now = self.host.now()
-            why = soak.rejection(is_over=now >= ends)
+            why = soak.rejection()
             if not why and now >= ends + MAX_EXTENSION:
                 why = soak.final_rejection()
             if why:
