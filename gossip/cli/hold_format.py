@@ -10,4 +10,4 @@ def hold_texts(hold: HoldOverview, now: int) -> tuple[str, str]:
     what = f"{hold.member}: {hold.text} (started {age} ago)"
     if hold.is_gone:
         return what, f"its agent has failed; if the host is gone for good, run: {hold.end_command}"
-    return what, f"to end it, run on {hold.member}: {hold.end_command}"
+    return what, hold.remedy or f"to end it, run on {hold.member}: {hold.end_command}"

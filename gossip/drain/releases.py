@@ -50,14 +50,21 @@ def releases_in(tags: Mapping[str, str]) -> dict[str, str]:
     return {service: name for service, name in names.items() if _NAME.fullmatch(name)}
 
 
-def rollback_release(failed: Hold, members_tags: Iterable[Mapping[str, str]]) -> str:
-    """Return the release that most members run instead of the `failed` deploy's, or "" if there is none."""
+def working_releases(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the same as `releases_in`, or nothing if a deploy has failed on the member's host."""
+    has_failed = any(hold.phase is Phase.FAILED for hold in holds_in(tags))
+    return {} if has_failed else releases_in(tags)
+
+
+def rollback_release(failed: Hold, members: Iterable[Mapping[str, str]]) -> str:
+    """Return the release that most members run instead of the `failed` deploy's, or "" if there is none.
+
+    Each member is given as its `working_releases`.
+    """
     services = {target.service for target in failed.targets}
     counts: Counter[str] = Counter()
-    for tags in members_tags:
-        has_failed = any(hold.phase is Phase.FAILED for hold in holds_in(tags))
-        if not has_failed:
-            counts.update({name for service, name in releases_in(tags).items() if service in services})
+    for releases in members:
+        counts.update({name for service, name in releases.items() if service in services})
     del counts[failed.release]
     return min(counts, key=lambda name: (-counts[name], name), default="")
 

@@ -77,7 +77,8 @@ class HoldOverview(Body):
 
     `since` is when the hold began. `text` says the kind, services and phase in words. `end_command` ends the
     hold when an operator runs it on the member's host. If that member `is_gone`, because it has failed,
-    `end_command` removes the member instead, and works on any host.
+    `end_command` removes the member instead, and works on any host. `remedy` is the next step after a failed
+    deploy, because `end_command` would put its release into rotation. It is "" for other holds.
     """
 
     member: Annotated[str, IpcField("Member", TEXT)]
@@ -89,15 +90,20 @@ class HoldOverview(Body):
     text: Annotated[str, IpcField("Text", TEXT)]
     end_command: Annotated[str, IpcField("EndCommand", TEXT)]
     is_gone: Annotated[bool, IpcField("Gone", FLAG)] = False
+    remedy: Annotated[str, IpcField("Remedy", TEXT)] = ""
 
 
 class HoldEvent(Body):
-    """One event in the cluster's timeline: a hold of `member` has entered `phase`, or has "ended"."""
+    """One event in the cluster's timeline: a hold of `member` has entered `phase`, or has "ended".
+
+    `is_incomplete` marks the end of a deploy that has failed, or whose command has not run.
+    """
 
     at: Annotated[int, IpcField("At", U64)]
     member: Annotated[str, IpcField("Member", TEXT)]
     phase: Annotated[str, IpcField("Phase", TEXT)]
     text: Annotated[str, IpcField("Text", TEXT)]
+    is_incomplete: Annotated[bool, IpcField("Incomplete", FLAG)] = False
 
 
 class Overview(Body):

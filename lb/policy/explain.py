@@ -36,7 +36,7 @@ EXPLANATIONS = {
     Cause.FAILED_DEPLOY: Explanation(
         "by a failed deploy",
         "a deploy has failed on its host",
-        "deploy again, or repair the service and run '{undrain}' there",
+        "roll back or deploy a fix; if this release works after all, run '{undrain}' there",
     ),
     Cause.DEPLOY: Explanation(
         "by a deploy", "a deploy is running on its host, and puts it back when it has finished"

@@ -20,6 +20,7 @@ from gossip.drain.hold_query import (
     Verdict,
 )
 from gossip.drain.holds import Phase, Target
+from gossip.phrases import shortened
 from lb.deploy.backend_hosts import Snapshot
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys
 from lb.deploy.turn_report import cancel_report, rejection, turn_report
@@ -145,7 +146,9 @@ class HoldInquiry:
         subject = _subject(member, member.targets if is_about_all else request.targets, snapshot.decisions)
         report = self._report(request, member, subject, snapshot)
         reason = blockers.explain(report.reason) if report.verdict is Verdict.PENDING else report.reason
-        return replace(report, reason=reason[:MAX_REASON], backends=tuple(subject.backends[:MAX_BACKENDS]))
+        return replace(
+            report, reason=shortened(reason, MAX_REASON), backends=tuple(subject.backends[:MAX_BACKENDS])
+        )
 
     def _report(
         self, request: HoldRequest, member: MemberState, subject: _Subject, snapshot: Snapshot

@@ -102,7 +102,7 @@ def failed_deploys(holds: Sequence[HoldOverview]) -> Iterator[DoctorFinding]:
             seen = (
                 f"the {hold.kind} of {hold.services} failed or its process died, so its servers stay drained"
             )
-            remedy = f"repair the service, then deploy again or run '{hold.end_command}' on {hold.member}"
+            remedy = hold.remedy
             if hold.is_gone:
                 remedy = f"if the host is gone for good, run '{hold.end_command}'"
             yield DoctorFinding(WARNING, "hold", hold.member, "", seen, remedy)

@@ -10,10 +10,11 @@ from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.holds import Hold, Kind, Phase, holds_in
+from gossip.drain.releases import rollback_advice, rollback_release, working_releases
 from gossip.serf.members import MemberStatus
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from gossip.ipc.overview_bodies import HoldEvent, HoldOverview
     from gossip.serf.members import SerfMember
@@ -39,6 +40,7 @@ class HoldChange(NamedTuple):
     member: str
     phase: str
     text: str
+    is_incomplete: bool = False  # a deploy has ended without success
 
 
 class HoldHistory:
@@ -57,7 +59,7 @@ class HoldHistory:
             self._known[member.name] = after
         for hold in before.values():
             if hold.id not in after:
-                self._changes.appendleft(HoldChange(now, member.name, ENDED, f"{_subject(hold)}: {ENDED}"))
+                self._changes.appendleft(_end_of(hold, member.name, now))
         for hold in after.values():
             if hold.id not in before or describe(before[hold.id]) != describe(hold):
                 self._changes.appendleft(HoldChange(now, member.name, hold.phase.value, describe(hold)))
@@ -67,7 +69,8 @@ class HoldHistory:
         from gossip.ipc.overview_bodies import HoldEvent  # an idle agent does not load the IPC types
 
         return tuple(
-            HoldEvent(to_unix_ms(each.at), each.member, each.phase, each.text) for each in self._changes
+            HoldEvent(to_unix_ms(each.at), each.member, each.phase, each.text, each.is_incomplete)
+            for each in self._changes
         )
 
     def forget(self, name: str) -> None:
@@ -77,15 +80,32 @@ class HoldHistory:
 
 def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
     """Return the holds of `members`, as `rows_of_holds` does."""
-    return rows_of_holds((member.name, member.status, holds_in(member.tags)) for member in members)
+    present = [member for member in members if member.status is not MemberStatus.LEFT]
+    holds = ((member.name, member.status, holds_in(member.tags)) for member in present)
+    return rows_of_holds(holds, lambda: (working_releases(member.tags) for member in present))
 
 
-def rows_of_holds(members: Iterable[tuple[str, MemberStatus, Iterable[Hold]]]) -> tuple[HoldOverview, ...]:
+def rows_of_holds(
+    members: Iterable[tuple[str, MemberStatus, Iterable[Hold]]],
+    releases: Callable[[], Iterable[Mapping[str, str]]] = tuple,
+) -> tuple[HoldOverview, ...]:
     """Return the holds of each named member: failed holds first, then the oldest first.
 
-    The holds of members that have left are omitted, because no agent is there to end them.
+    The holds of members that have left are omitted, because no agent is there to end them. `releases`
+    returns the `working_releases` of every member, and is called only after a deploy has failed.
     """
     from gossip.ipc.overview_bodies import HoldOverview  # an idle agent does not load the IPC types
+
+    advice: dict[tuple[str, str], str] = {}  # each reads all members, and a release can fail on every host
+
+    def remedy(hold: Hold, name: str, status: MemberStatus) -> str:
+        if hold.phase is not Phase.FAILED or status is MemberStatus.FAILED:
+            return ""
+        key = (hold.services, hold.release)
+        if key not in advice:
+            advice[key] = rollback_advice(rollback_release(hold, releases()))
+        undrain = f"if this release works after all, run '{_end_command(hold, name, status)}'"
+        return f"on {name}, {advice[key]}; {undrain}"
 
     rows = (
         HoldOverview(
@@ -98,6 +118,7 @@ def rows_of_holds(members: Iterable[tuple[str, MemberStatus, Iterable[Hold]]]) -
             text=describe(hold),
             end_command=_end_command(hold, name, status),
             is_gone=status is MemberStatus.FAILED,
+            remedy=remedy(hold, name, status),
         )
         for name, status, holds in members
         if status is not MemberStatus.LEFT
@@ -111,6 +132,16 @@ def describe(hold: Hold) -> str:
     is_drained = hold.kind is Kind.DRAIN and hold.phase is Phase.RUNNING  # ``gossip drain`` has no command
     text = f"{_subject(hold)}: {'drained' if is_drained else _PHASE_TEXTS[hold.phase]}"
     return f"{text}: {hold.reason}" if hold.reason else text
+
+
+def _end_of(hold: Hold, member: str, now: float) -> HoldChange:
+    """Return the event for a hold that was last seen as `hold`, and is gone now."""
+    if hold.phase is Phase.FAILED:
+        return HoldChange(now, member, ENDED, f"{_subject(hold)}: failure cleared", is_incomplete=True)
+    if hold.kind is Kind.DEPLOY and hold.phase not in (Phase.RUNNING, Phase.CHECKING):
+        text = f"{_subject(hold)}: cancelled before its command ran"
+        return HoldChange(now, member, ENDED, text, is_incomplete=True)
+    return HoldChange(now, member, ENDED, f"{_subject(hold)}: {ENDED}")
 
 
 def _end_command(hold: Hold, member: str, status: MemberStatus) -> str:

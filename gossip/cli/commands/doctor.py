@@ -1,5 +1,7 @@
 """``gossip doctor``: report faults between an agent and its peers, and how to fix them."""
 
+from collections.abc import Sequence
+
 import click
 
 from gossip.cli.go_flags import SerfCommand
@@ -7,9 +9,11 @@ from gossip.cli.help import documented
 from gossip.cli.hold_format import hold_texts
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
+from gossip.drain.health_query import HealthLine, Severity
 from gossip.escape import printable
 from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
 from gossip.ipc.overview_bodies import HoldOverview
+from gossip.phrases import counted
 
 HEALTHY, HAS_FINDINGS = 0, 1
 
@@ -30,17 +34,23 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
 
     Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
     """
+    from gossip.cli.tui.traffic import QUERY_TIMEOUT, query_traffic
+
     unsupported = "does not support 'doctor': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:
         diagnosis = client.examine()
+        report = query_traffic(client, client.overview(), QUERY_TIMEOUT)
+    traffic = [line for line in report.lines if line.severity is not Severity.OK]
     if output_format == "json":
-        show_json(_as_json(diagnosis))
+        show_json(_as_json(diagnosis, traffic))
     else:
         for finding in diagnosis.findings:
             click.echo(printable(_line(finding)))
         for hold in diagnosis.holds:
             click.echo(printable(f"hold: {'; '.join(hold_texts(hold, diagnosis.now))}"))
-        click.echo(printable(_summary(diagnosis)))
+        for line in traffic:
+            click.echo(printable(f"traffic: {line.severity.upper()}: {line.text}"))
+        click.echo(printable(_summary(diagnosis, traffic)))
     return HAS_FINDINGS if diagnosis.findings else HEALTHY
 
 
@@ -50,21 +60,23 @@ def _line(finding: DoctorFinding) -> str:
     return f"{finding.severity}: {subject}: {finding.seen}. Remedy: {finding.remedy}."
 
 
-def _summary(diagnosis: Diagnosis) -> str:
+def _summary(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> str:
     examined = f"{diagnosis.observer} examined {diagnosis.examined} of {diagnosis.peers} live peers"
     count = len(diagnosis.findings)
+    if not count and traffic:
+        return f"{traffic[0].severity}: {examined}; the network works, but see 'gossip status'"
     if not count:
         return f"healthy: {examined}; UDP, full datagrams and TCP get through"
-    noun = "finding" if count == 1 else "findings"
-    return f"{count} {noun}: {examined}"
+    return f"{counted(count, 'finding')}: {examined}"
 
 
-def _as_json(diagnosis: Diagnosis) -> dict[str, object]:
+def _as_json(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> dict[str, object]:
     return {
         "observer": diagnosis.observer,
         "examined": diagnosis.examined,
         "peers": diagnosis.peers,
         "findings": [_finding_json(finding) for finding in diagnosis.findings],
+        "traffic": [line._asdict() for line in traffic],
         "holds": [
             {name: getattr(hold, name) for name in HoldOverview.__annotations__} for hold in diagnosis.holds
         ],

@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.cli.commands import doctor
+from gossip.drain.health_query import HealthLine, Severity
 from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
 from tests.support.agents import OURS, SERF, agents
 
@@ -17,17 +18,24 @@ def test_a_finding_is_one_line():
 
 
 def test_summary_counts_findings_and_peers():
-    assert doctor._summary(Diagnosis("n1", 2, 3)) == (
+    assert doctor._summary(Diagnosis("n1", 2, 3), []) == (
         "healthy: n1 examined 2 of 3 live peers; UDP, full datagrams and TCP get through"
     )
-    assert doctor._summary(Diagnosis("n1", 2, 3, (FINDING,))) == "1 finding: n1 examined 2 of 3 live peers"
-    assert doctor._summary(Diagnosis("n1", 2, 3, (FINDING,) * 2)).startswith("2 findings: ")
+    assert (
+        doctor._summary(Diagnosis("n1", 2, 3, (FINDING,)), []) == "1 finding: n1 examined 2 of 3 live peers"
+    )
+    assert doctor._summary(Diagnosis("n1", 2, 3, (FINDING,) * 2), []).startswith("2 findings: ")
+
+
+def test_a_site_whose_requests_fail_is_not_called_healthy():
+    failing = [HealthLine(Severity.CRITICAL, "web: 100% of recent requests failed")]
+    assert doctor._summary(Diagnosis("n1", 2, 3), failing).startswith("critical: n1 examined")
 
 
 def test_ipc_bodies_round_trip():
     diagnosis = Diagnosis("n1", 2, 3, (FINDING,))
     assert Diagnosis.from_fields(diagnosis.to_fields()) == diagnosis
-    (told,) = doctor._as_json(diagnosis)["findings"]
+    (told,) = doctor._as_json(diagnosis, [])["findings"]
     assert (told["check"], told["peer"], told["direction"]) == ("udp", "n2", "n1 -> n2")
 
 

@@ -186,14 +186,14 @@ def test_top_status_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
     assert failed.returncode == 1
     assert "warning: hold (web-1): " in failed.stdout
     shown = agent.run("top").stdout
-    assert "run on web-1: gossip undrain --service shop" in shown
+    assert "on web-1, roll back by deploying the previous release again" in shown
     assert "shop (drained), api" in shown
     status = agent.run("status")
     assert (status.returncode, status.stdout.split(":")[0]) == (3, "UNKNOWN")
-    assert "run on web-1: gossip undrain --service shop" in status.stdout
+    assert "if this release works after all, run 'gossip undrain --service shop'" in status.stdout
     agent.run("tags", "--delete", "hold.a")
     timeline = re.findall(r"deploy of shop: (.*)", agent.run("top").stdout)
-    assert timeline == ["ended", "failed", "running its command"]
+    assert timeline == ["failure cleared", "failed", "running its command"]
 
 
 @pytest.mark.serf

@@ -58,7 +58,7 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
         (host.folder / "fail").touch()
         deploy.wait(TIMEOUT)
         eventually(lambda: "deploy failed on web-2" in operator.status()["headline"], TIMEOUT, "the failure")
-        assert "or repair the service and run 'gossip undrain --service web' there" in undrain()
+        assert "roll back or deploy a fix; if this release works after all, run 'gossip undrain" in undrain()
 
         assert "web: release v42 is stopped, because it failed on web-2" in operator.status()["headline"]
         eventually(lambda: "failed: " in other.gossip("status").stdout, TIMEOUT, "the failure at web-1")
