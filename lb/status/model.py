@@ -1,7 +1,8 @@
 """The status of a load balancer, as ``/v1/lb`` and ``gossip-lb status --format json`` show it.
 
 The field names are the JSON keys, and a released key stays. A field has a default if an earlier release lacks
-it, so that the command line can read an older daemon.
+it, so that the command line can read an older daemon. ``python -m tests.tools.openapi_schemas`` generates the
+OpenAPI schemas from these types, including their docstrings.
 """
 
 from collections.abc import Mapping
