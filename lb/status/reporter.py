@@ -368,7 +368,12 @@ class StatusReporter:
 
     def _hold_rows(self) -> Sequence[HoldOverview]:
         members = self._controller.decisions.members.values()
-        return rows_of_holds((each.name, each.status, each.holds) for each in members if each.holds)
+
+        def working_releases() -> list[Mapping[str, str]]:
+            return [each.releases for each in members if all(h.phase is not Phase.FAILED for h in each.holds)]
+
+        holds = ((each.name, each.status, each.holds) for each in members if each.holds)
+        return rows_of_holds(holds, working_releases)
 
     def _certificates(self) -> CertificateReport | None:
         found = self._sources.certificates()

@@ -33,6 +33,7 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     check takes a few seconds if something is wrong.
 
     Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
+    Problems that the load balancers report are shown as in 'gossip status', but do not change the exit code.
     """
     from gossip.cli.tui.traffic import QUERY_TIMEOUT, query_traffic
 
