@@ -12,7 +12,6 @@ from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
-from gossip.drain.direct import query_recipients
 from gossip.drain.holds import Phase, holds_in
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.effects import QueryAnswered
@@ -228,7 +227,7 @@ class SimulatedDeploy:
         )
         try:
             now = agent.host.local_time(self._cluster.now)
-            token = agent.node.query(request, now, query_recipients(agent.node, request))
+            token = agent.node.query(request, now)
         except LocalProtocolError as error:
             raise self._disconnect(error) from None
         self._awaited, self._responses = (token, members), {}
