@@ -52,13 +52,6 @@ class RolloutError(Exception):
         self.exit_code = exit_code
 
 
-class HealthCheckError(RolloutError):
-    """A service fails ``--check`` or a load balancer's health check. The release need not be the cause."""
-
-    def __init__(self, reason: str) -> None:
-        super().__init__(Result.UNHEALTHY, reason)
-
-
 FAILURES = (RolloutError, AgentLostError, Interrupted)
 """The exceptions that can end a step."""
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
 from gossip.deploy.host import ClusterView, DeployHost
-from gossip.deploy.outcome import DeployOutcome, HealthCheckError, Options, Result, RolloutError
+from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
 from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
@@ -279,7 +279,7 @@ class Steps:
             return ready
         target, why = next(iter(problems.items()))
         waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
-        raise HealthCheckError(f"{target.text}: {why}{waited}")
+        raise RolloutError(Result.UNHEALTHY, f"{target.text}: {why}{waited}")
 
     async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
         found = endpoints(tags, host, [target])
@@ -327,11 +327,9 @@ class Steps:
         """Wait until every load balancer sends requests to `targets`, after a fresh health check."""
         poll = await self.poll_use(targets, deadline)
         if poll.pending:
+            result = Result.UNHEALTHY if poll.having(Verdict.UNHEALTHY) else Result.UNCONFIRMED
             waited = f"{self.options.up_timeout:g} s (--up-timeout)"
-            reason = f"not in full use after {waited} ({reasons(poll.pending)})"
-            if poll.having(Verdict.UNHEALTHY):
-                raise HealthCheckError(reason)
-            raise RolloutError(Result.UNCONFIRMED, reason)
+            raise RolloutError(result, f"not in full use after {waited} ({reasons(poll.pending)})")
         self.require_balancers(poll, Result.UNCONFIRMED)
         oldest = self.balancers.older_than(USE_VERSION)
         await self._wait_for_scripts([*script_balancers(await self.own.view()), *oldest])
@@ -346,10 +344,8 @@ class Steps:
             poll = self.poll(Question.USE, targets)
             await poll.ask(await self.own.view())
             soak.add(poll.reports)
-            if unhealthy := poll.having(Verdict.UNHEALTHY):
-                raise HealthCheckError(f"the soak failed: {reasons(unhealthy)}")
             now = self.host.now()
-            why = soak.rejection()
+            why = reasons(poll.having(Verdict.UNHEALTHY)) or soak.rejection()
             if not why and now >= ends + MAX_EXTENSION:
                 why = soak.final_rejection()
             if why:
