@@ -17,6 +17,7 @@ from typing import TypeVar
 import trio
 
 from gossip.agent.agent import Agent
+from gossip.phrases import listed
 from gossip.serf.effects import Effect
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
@@ -298,5 +299,4 @@ def _describe(changes: Sequence[Change]) -> str:
         f"{c.member} {c.reason}" + (f" by {c.successor}" if c.successor else "")
         for c in changes[:MAX_REASON_CHANGES]
     ]
-    more = len(changes) - MAX_REASON_CHANGES
-    return ", ".join(parts) + (f" and {more} more" if more > 0 else "")
+    return listed(parts, MAX_REASON_CHANGES, total=len(changes))

@@ -8,6 +8,7 @@ what the operator can do. A rejected or renamed member is logged only once.
 import logging
 from collections.abc import Hashable, Mapping, Sequence
 
+from gossip.phrases import listed
 from gossip.settings.duration import Seconds
 from lb.policy.decision import ChangeDetails, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
@@ -104,8 +105,7 @@ class DecisionLog:
         if waits_for:
             fields["waits_for"] = waits_for
         if waits_for and kept:
-            more = f" and {len(kept) - MAX_NAMES} more" if len(kept) > MAX_NAMES else ""
-            fields["kept"] = ",".join(kept[:MAX_NAMES]) + more
+            fields["kept"] = listed(kept, MAX_NAMES, separator=",")
         if remedies:
             fields["do"] = remedies
         needs_attention = state.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED)

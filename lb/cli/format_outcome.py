@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
+from gossip.phrases import listed
 from lb.cli.format_status import backend_warnings, clock, paragraph, without_repeats
 
 UNFREEZE_HINT = "run 'gossip-lb unfreeze' to resume updates"
@@ -100,4 +101,4 @@ def _names(group: dict[str, Any]) -> str:
     more = group["count"] - len(names)
     if not names:
         return f"{more} of its servers"
-    return ", ".join(names) + (f" and {more} more" if more else "")
+    return listed(names, MAX_NAMES, total=len(names) + more)

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Sequence
 from gossip.drain.hold_query import HoldRequest, Report, Verdict
 from gossip.drain.holds import Phase
 from gossip.drain.turns import Condition, Deploy, Turn, turn
+from gossip.phrases import listed
 from lb.deploy.backend_hosts import Backend, Host, Snapshot
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 
@@ -167,6 +168,4 @@ def _names(hosts: Iterable[Host]) -> str:
 
 
 def _listed(members: Iterable[str]) -> str:
-    names = list(dict.fromkeys(members))
-    rest = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
-    return ", ".join(names[:MAX_NAMES]) + rest
+    return listed(list(dict.fromkeys(members)), MAX_NAMES)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
+from gossip.phrases import counted, listed
 from lb.policy.error_rate import WINDOW, is_failing
 from lb.policy.view import CheckState, Responses, Traffic
 
@@ -188,17 +189,11 @@ def error_ratio(responses: Responses) -> float:
     return round(responses.errors / responses.total, 4) if responses.total else 0.0
 
 
-def counted(number: int, noun: str) -> str:
-    """Return "1 server" or "2 servers"."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"
-
-
 def named(names: Sequence[str]) -> str:
     """Return "a", "a and b", or "a, b, c and 2 more"."""
-    shown = list(names[:MAX_NAMES])
-    if more := len(names) - len(shown):
-        shown.append(f"{more} more")
-    *first, last = shown
+    if len(names) > MAX_NAMES:
+        return listed(names, MAX_NAMES)
+    *first, last = names
     return f"{', '.join(first)} and {last}" if first else last
 
 

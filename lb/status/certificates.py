@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
-from lb.status.backends import counted
+from gossip.phrases import counted
 from lb.status.model import CertificateReport, Expiry
 
 if TYPE_CHECKING:

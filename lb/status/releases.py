@@ -6,7 +6,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.health_query import HealthLine, Severity
-from lb.status.backends import MAX_NAMES, counted, named
+from gossip.phrases import counted
+from lb.status.backends import MAX_NAMES, named
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
+from gossip.phrases import counted
 from lb.policy.decision import Topic
 from lb.policy.error_rate import is_failing
 from lb.policy.explain import phrases
@@ -16,7 +17,7 @@ from lb.policy.plan import Server
 from lb.policy.rotation import Cause
 from lb.policy.rules import WaitReason
 from lb.policy.view import FULL_WEIGHT, Responses, Traffic
-from lb.status.backends import counted, error_ratio, shares
+from lb.status.backends import error_ratio, shares
 from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
 
