@@ -16,6 +16,7 @@ from gossip.drain.health_query import Severity, percent
 from gossip.errors import CommandFailedError
 from gossip.escape import one_line, printable
 from gossip.ipc.overview_bodies import HoldOverview
+from gossip.phrases import duration_text
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, ServerRow
 
 WIDTH = 80
@@ -63,11 +64,7 @@ def format_status(status: CommandStatus, now: float) -> str:
 
 def age(moment: int, now: float) -> str:
     """Return how long ago `moment` (ms since 1970) was, in its largest unit."""
-    seconds = max(0, int(now - moment / MILLISECONDS))
-    for unit, length in (("d", 86_400), ("h", 3600), ("m", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds // length}{unit}"
-    return f"{seconds}s"
+    return duration_text(now - moment / MILLISECONDS)
 
 
 def clock(moment: int) -> str:

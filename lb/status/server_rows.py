@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
-from gossip.phrases import counted
+from gossip.phrases import counted, duration_text
 from lb.policy.decision import Topic
 from lb.policy.error_rate import is_failing
 from lb.policy.explain import phrases
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from lb.policy.view import Servers, ServerView
 
 NOT_PLANNED = "not in the plan"
-_UNITS = (("day", 86_400), ("hour", 3600), ("minute", 60))
 _KEPT: Mapping[str, str] = {
     WaitReason.LAST: "kept, because its backend has too few other working servers",
     WaitReason.ISOLATED: "kept, because this load balancer has lost contact with the cluster",
@@ -192,7 +191,7 @@ def drain_text(causes: str, requests: int, seconds: float) -> str:
     """Return "draining, 1 request left" or "drained for 3 hours", followed by the `causes`."""
     if requests:
         return f"draining, {counted(requests, 'request')} left, {causes}"
-    return f"drained for {_duration_text(seconds)} {causes}"
+    return f"drained for {duration_text(seconds)} {causes}"
 
 
 def _note_code(note: Note) -> str:
@@ -207,10 +206,3 @@ def _plain_notes(server: Server, view: ServerView | None) -> list[str]:
     if view is not None and view.is_usable and view.slow_start < FULL_WEIGHT:
         notes.append(f"slow start: {view.slow_start}%")
     return notes
-
-
-def _duration_text(seconds: float) -> str:
-    for unit, length in _UNITS:
-        if seconds >= 2 * length:
-            return counted(int(seconds // length), unit)
-    return counted(max(0, int(seconds)), "second")

@@ -63,7 +63,7 @@ def test_healthy_server_of_a_failed_agent_is_explained_without_advising_a_comman
         assert (balancer.folder / ".lb.control").stat().st_mode & 0o777 == 0o600
 
         assert host.gossip("tags", "--set", "hold.a=deploy failed 1 1 api").returncode == 0
-        eventually(lambda: "run on web-2" in operator.status_text(), TIMEOUT, "the failed deploy")
+        eventually(lambda: "on web-2, roll back" in operator.status_text(), TIMEOUT, "the failed deploy")
         host.kill_daemon()
         eventually(lambda: operator.status()["phase"] == "held", TIMEOUT, "the delayed removal")
         text, response = operator.run_command("status", code=3), operator.status()
@@ -123,9 +123,9 @@ def test_an_ordinary_change_is_no_difference_and_a_failed_render_is_not_the_desi
     changing = text_of({**RESPONSE, "digests": {"file": "b", "worker": "a", "plan": "b"}})
     assert "a change is being applied" in changing
     stuck = text_of({**RESPONSE, "problem": "no render", "problem_since": int(NOW - 30) * 1000})
-    assert "problem for 30s: no render\nHAProxy runs an earlier configuration" in stuck
+    assert "problem for 30 s: no render\nHAProxy runs an earlier configuration" in stuck
 
 
 def test_ages_have_one_unit():
     response = [age(int((NOW - seconds) * 1000), NOW) for seconds in (-5, 119, 120, 7200, 200_000)]
-    assert response == ["0s", "119s", "2m", "2h", "2d"]
+    assert response == ["0 s", "119 s", "2 min", "2 h", "2 d"]

@@ -217,7 +217,7 @@ def test_timeline_is_limited():
 def test_drain_in_progress_differs_from_a_finished_drain():
     cause = "by a deploy"
     assert drain_text(cause, 1, 5) == "draining, 1 request left, by a deploy"
-    assert drain_text(cause, 0, 3 * 3600) == "drained for 3 hours by a deploy"
+    assert drain_text(cause, 0, 3 * 3600) == "drained for 3 h by a deploy"
 
 
 @pytest.mark.parametrize(
