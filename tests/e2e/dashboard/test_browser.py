@@ -136,7 +136,9 @@ def test_hold_is_shown_with_the_command_that_ends_it(viewer, site):
     tags = ["hold.a=deploy failed 1 1 <img/src=x>", f"why.a={HOSTILE}"]
     site.add_host("web-9", {**DETECTS_FAILURES, "tag": tags}, application=STATIC)
     viewer.page.wait_for_selector("#hold-list li:has-text('failed')", timeout=TIMEOUT * 1000)
-    assert "run on web-9: gossip undrain --service '<img/src=x>'" in viewer.page.inner_text("#hold-list")
+    advice = viewer.page.inner_text("#hold-list")
+    assert "on web-9, roll back" in advice
+    assert "gossip undrain --service '<img/src=x>'" in advice
     assert f"deploy of <img/src=x>: failed: {HOSTILE}" in viewer.page.inner_text("#events")
     assert viewer.page.locator("img").count() == 0
 
