@@ -1,15 +1,13 @@
-"""Compares the failures of a new release with those of the other servers in its backend.
+"""Compares the failures of a new release with those of the other servers, and of the time before the deploy.
 
 A soak rejects a release as soon as it is clearly worse. If the soak's time is over and the responses allow no
 judgement, it goes on for up to `MAX_EXTENSION`. What remains in doubt then is a warning.
 """
 
-from collections.abc import Mapping
-
-from msgspec.structs import astuple
+from collections.abc import Mapping, Sequence
 
 from gossip.drain import comparison
-from gossip.drain.comparison import DEFAULT_CONFIDENCE, Attempts, Confidence
+from gossip.drain.comparison import DEFAULT_CONFIDENCE, NO_ATTEMPTS, Attempts, Confidence
 from gossip.drain.hold_query import Counters, Report
 
 MIN_RESPONSES = 20
@@ -39,11 +37,18 @@ class Soak:
             for backend, counters in report.counters.items():
                 previous = self._latest.get((balancer, backend), counters)
                 self._latest[balancer, backend] = counters
-                steps = [new - old for new, old in zip(astuple(counters), astuple(previous), strict=True)]
+                steps = [new - old for new, old in zip(_counts(counters), _counts(previous), strict=True)]
                 if min(steps) < 0:  # the load balancer has restarted
                     steps = [0] * len(steps)
-                total = astuple(self.totals.get(backend, Counters()))
-                self.totals[backend] = Counters(*map(sum, zip(total, steps, strict=True)))
+                self._add_steps(backend, steps)
+
+    def _add_steps(self, backend: str, steps: Sequence[int]) -> None:
+        counts = _counts(self.totals.get(backend, Counters()))
+        responses, errors, peer_responses, peer_errors = map(sum, zip(counts, steps, strict=True))
+        latest = [counters for (_, name), counters in self._latest.items() if name == backend]
+        waiting = sum(each.waiting for each in latest)
+        before = sum((each.before for each in latest), NO_ATTEMPTS)
+        self.totals[backend] = Counters(responses, errors, peer_responses, peer_errors, waiting, before)
 
     def rejection(self) -> str:
         """Return why the release is clearly worse than its peers, or ""."""
@@ -82,10 +87,17 @@ class Soak:
     def describe(self, backend: str) -> str:
         """Return the comparison for one backend."""
         total = self.totals[backend]
-        return (
+        text = (
             f"{total.errors} of {total.responses} responses in {backend} were 5xx or incomplete, "
             f"against {total.peer_errors} of {total.peer_responses} on the other servers"
         )
+        if total.before.total:
+            text += f" and {total.before.failed} of {total.before.total} before the deploy"
+        return text
+
+
+def _counts(counters: Counters) -> tuple[int, int, int, int]:
+    return counters.responses, counters.errors, counters.peer_responses, counters.peer_errors
 
 
 def _is_in_doubt(total: Counters) -> bool:
@@ -104,4 +116,5 @@ def _attempts(responses: int, errors: int) -> Attempts:
 def is_clearly_worse(total: Counters, confidence: Confidence = DEFAULT_CONFIDENCE) -> bool:
     """Apply `gossip.drain.comparison` to the counters of one backend."""
     peers = _attempts(total.peer_responses, total.peer_errors)
-    return comparison.is_clearly_worse(_own(total), peers, confidence=confidence)
+    own = _own(total) + Attempts(total.waiting)  # a long poll fails sooner than it succeeds
+    return comparison.is_clearly_worse(own, peers, total.before, confidence)

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.drain import protocol
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.holds import Target
 from gossip.phrases import shortened
 
@@ -79,12 +80,17 @@ class HoldRequest(Struct, frozen=True, omit_defaults=True):
 
 
 class Counters(Struct, frozen=True, array_like=True):
-    """HTTP responses in one backend, and how many of them were 5xx, since an arbitrary time."""
+    """The attempts that have ended in one backend, and how many of them failed, since an arbitrary time.
+
+    Version 0.2.0 sends and reads only the first four fields.
+    """
 
     responses: int = 0
     errors: int = 0
     peer_responses: int = 0  # of the servers that no deploy is working on
     peer_errors: int = 0
+    waiting: int = 0  # the host's requests that have no response header yet
+    before: Attempts = NO_ATTEMPTS  # of the host before its deploy
 
 
 class Report(Struct, frozen=True, omit_defaults=True):
@@ -102,6 +108,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     noun: str = "request"  # what `requests` counts, in the singular
     warning: str = ""  # for the operator
     check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
+    fails_requests: bool = False  # with `Verdict.UNHEALTHY`: the server is ejected, although its check passes
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
 
 

@@ -75,6 +75,14 @@ class BaseConfig(Struct, frozen=True):
             return self
         return msgspec.structs.replace(self, renderer=self.renderer.with_https(https))
 
+    @property
+    def ejecting_backends(self) -> set[str]:
+        """The backends whose failing servers are ejected. In a user-managed file, that needs a setting."""
+        chosen = {
+            name: table.eject for name, table in self.settings.backend.items() if table.eject is not None
+        }
+        return {name for name in self.settings.backends if chosen.get(name, self.followed is None)}
+
     def is_fragment(self, content: bytes) -> bool:
         """Whether `content` may be a fragment: it has no listener, and HAProxy's other files are unknown."""
         return not self.files.is_known and not listeners(content, self.files.variables)
@@ -242,8 +250,8 @@ def _from_user_config(
     tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]
     if tables:
         raise ConfigError(
-            f"{tables[0]} has no effect on {path}, except for max_unavailable: write its other settings into "
-            "that file"
+            f"{tables[0]} has no effect on {path}, except for max_unavailable and eject: write its other "
+            "settings into that file"
         )
     variable = MANAGED_BLOCK_DIGEST_VARIABLE if is_shared else DIGEST_VARIABLE
     try:

@@ -1,6 +1,6 @@
 """The components of gossip-lb that need a running agent: status, commands, and queries from other members."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Set
 from typing import NamedTuple
 
 import trio
@@ -43,7 +43,7 @@ class Core(NamedTuple):
 class ControlPlane:
     """Connects `core` to operators and to other members.
 
-    `settings` and `certificates` return current values. `advice` returns hints about the configuration.
+    `settings` returns the current settings. `StatusSources` describes the other functions.
     """
 
     def __init__(
@@ -53,6 +53,7 @@ class ControlPlane:
         core: Core,
         advice: Callable[[], str],
         certificates: Callable[[], CertificateSet | None],
+        retired: Callable[[], Set[str]],
     ) -> None:
         config = settings()
         target, applier, balancer, controller, failover, drains, history = core
@@ -64,6 +65,8 @@ class ControlPlane:
             in_maintenance=self._in_maintenance,
             routes=lambda: settings().routes,
             certificates=certificates,
+            retired=retired,
+            other_balancers=lambda: self._replication.peers(MemberStatus.ALIVE),
         )
         self.reporter = StatusReporter(agent, controller, applier, target.haproxy.observer, sources)
         outcomes = Outcomes(controller, applier, target, self.reporter)
@@ -94,7 +97,9 @@ class ControlPlane:
         agent, core = self._agent, self._core
         if (running := await core.target.running.read_good()) is not None:
             self.drift.note(running)
-        drains = DrainResponder(agent, core.controller.policy, core.balancer, self._blockers)
+        drains = DrainResponder(
+            agent, core.controller.policy, core.balancer, self._blockers, self.reporter.releases
+        )
         agent.before_finish_leave = drains.finish
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replication.run)

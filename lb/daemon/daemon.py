@@ -24,6 +24,7 @@ from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
+from lb.daemon.ejections import Ejections
 from lb.daemon.https_files import HttpsFiles
 from lb.daemon.settings_reload import (
     SettingsReload,
@@ -87,6 +88,7 @@ class Daemon:
 
     def __init__(self, config: LbConfig, plan_config: PlanConfig) -> None:
         self._config = config
+        self._retired: Set[str] = set()  # backends that the settings no longer have; a restart removes them
         self._file = ConfigFile(config.target, config.validator)
         source = find_base_config(config, read_from_disk(self._file))
         if not source.is_shared:
@@ -121,13 +123,7 @@ class Daemon:
             History(config.target.with_name(FOLDER_NAME)),
         )
         self._watcher = ConfigWatcher(
-            source,
-            plan_config,
-            lambda: self._config,
-            target,
-            self._applier,
-            self._controller,
-            self._balancer,
+            source, plan_config, lambda: self._config, target, self._applier, self._controller, self._balancer
         )
         self._control_plane: ControlPlane | None = None  # needs the agent
         self._advice: tuple[ConfigRenderer | None, str] = None, ""  # cached for one renderer
@@ -247,7 +243,7 @@ class Daemon:
         return (
             *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
             *(self.extend_dashboard, self.watch_edits, self.watch_certificates, self.serve_commands),
-            self._core.failover.run,
+            *(self._core.failover.run, self.eject),
         )
 
     async def check(self) -> None:
@@ -288,6 +284,10 @@ class Daemon:
         """Turn membership changes into plans and drains."""
         await self._haproxy_ready.wait()
         await self._controller.run(agent)
+
+    async def eject(self, _agent: Agent) -> None:
+        """Take the servers out of rotation that are clearly worse than their peers."""
+        await Ejections(self._haproxy, self._controller, lambda: self._watcher.source.ejecting_backends).run()
 
     async def cache_peers(self, agent: Agent) -> None:
         """Store the members' addresses, so that the next start can rejoin them."""
@@ -344,6 +344,7 @@ class Daemon:
                 self._core,
                 self._advise,
                 self._served_certificates,
+                lambda: self._retired,
             )
         return self._control_plane
 
@@ -377,6 +378,7 @@ class Daemon:
             await self._use(reload.interim, reload.https)
             await self._wait_for_servers({*self._config.backends} - {*before.backends})
         await self._use(reload.source, reload.https)
+        self._retired = {*self._config.backends} - {*fresh.backends}
         self._applier.reconfigure(self._config.deployment)
         applied = ",".join(changed_keys(before, self._config))
         log.info("load balancer configuration reloaded", extra={"changed": applied})

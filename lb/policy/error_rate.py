@@ -21,7 +21,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from gossip.drain.comparison import NO_ATTEMPTS, is_clearly_worse
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
 from lb.policy.view import (
     AttemptCounters,
     BackendView,
@@ -46,9 +46,9 @@ Subject = ServerName | str
 """A server, or a backend by its name."""
 
 
-def is_failing(responses: Responses) -> bool:
-    """Return whether clients notice a fault: a clear share of errors, or hardly any response."""
-    has_errors = responses.errors >= max(MIN_ERRORS, MIN_ERROR_SHARE * responses.total)
+def is_failing(responses: Responses, share: float = MIN_ERROR_SHARE) -> bool:
+    """Return whether clients notice a fault: at least `share` of errors, or hardly any response."""
+    has_errors = responses.errors >= max(MIN_ERRORS, share * responses.total)
     requests = responses.total + responses.abandoned
     is_abandoned = responses.abandoned >= max(MIN_ABANDONED, MIN_ABANDONED_SHARE * requests)
     return has_errors or is_abandoned
@@ -101,12 +101,20 @@ class ErrorRates:
         """Return all responses so far. For those since some moment, subtract the total of that moment."""
         return self._totals.get(subject, Responses())
 
-    def recent(self, subject: Subject, now: float) -> Responses:
-        """Return the responses of the last `WINDOW` seconds."""
+    def recent(self, subject: Subject, now: float, window: float = WINDOW) -> Responses:
+        """Return the responses of the last `window` seconds, which is at most `WINDOW`."""
         buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
-        recent = sum((each.responses for each in buckets if each.at > now - WINDOW), Responses())
+        recent = sum((each.responses for each in buckets if each.at > now - window), Responses())
         # The header of a truncated response may be older than the window.
         return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
+
+    def waiting(self, server: ServerName) -> int:
+        """Return the server's requests that have no response header yet.
+
+        A server that is being judged gets credit for them. Failures often end sooner than successes, so a
+        server that has just begun to serve long polls would otherwise seem to fail all of them.
+        """
+        return self._open.get(server, _Open()).waiting
 
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
@@ -114,10 +122,10 @@ class ErrorRates:
         of_all = sum((each.attempts for each in recent.values()), NO_ATTEMPTS)
         failing = set()
         for name, responses in recent.items():
-            own = responses.attempts
-            peers = of_all - own
+            peers = of_all - responses.attempts
+            own = responses.attempts + Attempts(self.waiting(name))
             is_worse = peers.total > 0 and is_clearly_worse(own, peers)
-            if is_worse or (own.mostly_fail and is_failing(responses)):
+            if is_worse or (responses.attempts.mostly_fail and is_failing(responses)):
                 failing.add(name)
         return failing
 

@@ -24,6 +24,11 @@ EXPLANATIONS = {
     Cause.UNRESPONSIVE: Explanation(
         "because it does not respond to requests", "it does not respond to requests", "check its host"
     ),
+    Cause.EJECTED: Explanation(
+        "because it was ejected for failing requests",
+        "it was ejected, because it fails more requests than the other servers",
+        "check its application; it is tried again within a minute",
+    ),
     Cause.GONE: Explanation(
         "because its member has left",
         "its member has left or no longer offers the service",

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from gossip.drain.holds import advertised
 from gossip.drain.protocol import in_name
-from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
+from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE, deploy_limit
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.host_port import MAX_PORT, host_port
 from gossip.serf.members import MemberStatus
@@ -89,6 +89,10 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
             raise ConfigError(f"default_port {self.default_port}: must be in 1..{MAX_PORT}")
         if not 0 <= self.default_weight <= MAX_WEIGHT:
             raise ConfigError(f"default_weight {self.default_weight}: must be in 0..{MAX_WEIGHT}")
+
+    def unavailable_limit(self, backend: str, hosts: int) -> int:
+        """Return how many of the `hosts` of `backend` may be deploying or ejected at the same time."""
+        return deploy_limit(self.max_unavailable_by_backend.get(backend, self.max_unavailable), hosts)
 
 
 class MemberFact(Struct, frozen=True):

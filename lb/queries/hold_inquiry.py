@@ -30,7 +30,7 @@ from lb.policy.explain import statements
 from lb.policy.health import Health
 from lb.policy.members import MemberState
 from lb.policy.plan import Registration, Server
-from lb.policy.rotation import Exclusion, Urgency
+from lb.policy.rotation import Cause, Exclusion, Urgency
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
 
@@ -82,11 +82,17 @@ class ResponseCounts:
         self._own = self._peers = Responses()
         self._totals: dict[ServerName, Responses] = {}  # at the previous poll
 
-    def count(self, backend: str, own: Collection[ServerName], snapshot: Snapshot) -> Counters:
-        """Take one poll. A server is a peer only while no deploy or drain is working on it."""
+    def count(self, backend: str, own: Collection[ServerName], release: str, snapshot: Snapshot) -> Counters:
+        """Take one poll.
+
+        A server is a peer only while no deploy or drain is working on it. Hosts that already run `release`
+        are peers only if no host runs another release.
+        """
         hosts = snapshot.backend(backend).hosts.values()
-        changing = {host.name for host in hosts if not all(hold.is_waiting for hold in host.holds)}
-        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in changing}
+        peers = snapshot.backend(backend).with_other_release(release) if release else []
+        peers = peers or [host for host in hosts if host.is_undisturbed]
+        others = {host.name for host in hosts} - {host.name for host in peers}
+        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in others}
         names = (name for name in snapshot.servers or () if name.backend == backend)
         counted = (name for name in names if name in own or name not in excluded)
         before, self._totals = self._totals, {name: snapshot.error_rates.total(name) for name in counted}
@@ -98,7 +104,9 @@ class ResponseCounts:
                 self._own += increase
             else:
                 self._peers += increase
-        return Counters(self._own.total, self._own.errors, self._peers.total, self._peers.errors)
+        waiting = sum(snapshot.error_rates.waiting(name) for name in own if name.backend == backend)
+        ours, theirs = self._own.attempts, self._peers.attempts
+        return Counters(ours.total, ours.failed, theirs.total, theirs.failed, waiting)
 
 
 class _Subject(NamedTuple):
@@ -158,16 +166,37 @@ class HoldInquiry:
             return Report(Verdict.NOT_MINE, subject.rejections)
         if views is None:  # not even a turn can be given, because every host would seem healthy
             return Report(Verdict.PENDING, "the proxy does not respond")
+        deploy = self._seen.find(self.member, request.id)
         if request.question is Question.TURN:
+            self._note_baselines(deploy, snapshot)
             return turn_report(self.member, request, subject.backends, self._seen, snapshot)
         if request.question is Question.SERVERS:
             return _servers_report(subject.backends[0], views)
         if request.question is Question.USE:
-            return self._use_report(subject, views, snapshot)
+            return self._use_report(subject, deploy, views, snapshot)
         forbids_traffic = any(hold.forbids_traffic for hold in member.holds if hold.id == request.id)
         return self._rejection(request, snapshot) or self._drain_report(
             subject.servers, views, snapshot, forbids_traffic=forbids_traffic
         )
+
+    def _note_baselines(self, deploy: SeenDeploy | None, snapshot: Snapshot) -> None:
+        """Record how the host serves before `deploy`. A release is never its own baseline."""
+        if deploy is None:
+            return
+        for backend in deploy.backends:
+            host = snapshot.backend(backend).hosts.get(self.member)
+            if host is not None and (not host.release or host.release != deploy.hold.release):
+                snapshot.history.note_before((backend, self.member), host.attempts)
+
+    def _counters(
+        self, backend: str, own: Collection[ServerName], deploy: SeenDeploy | None, snapshot: Snapshot
+    ) -> Counters:
+        counts = self._counts.setdefault(backend, ResponseCounts())
+        if deploy is None:
+            return counts.count(backend, own, "", snapshot)
+        snapshot.history.note_installation((backend, self.member))
+        counters = counts.count(backend, own, deploy.hold.release, snapshot)
+        return replace(counters, before=snapshot.history.before((backend, self.member)))
 
     def _rejection(self, request: HoldRequest, snapshot: Snapshot) -> Report | None:
         """Return the report for a deploy that has its turn, but must not start its command after all."""
@@ -202,7 +231,9 @@ class HoldInquiry:
             self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
         return report
 
-    def _use_report(self, subject: _Subject, views: Servers, snapshot: Snapshot) -> Report:
+    def _use_report(
+        self, subject: _Subject, deploy: SeenDeploy | None, views: Servers, snapshot: Snapshot
+    ) -> Report:
         decisions = snapshot.decisions
         advertised = {(each.key, each.host, each.port) for each in subject.registrations}
         current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
@@ -212,7 +243,7 @@ class HoldInquiry:
             reports.append(Report(Verdict.PENDING, reason))
         own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
         counters = {
-            backend: self._counts.setdefault(backend, ResponseCounts()).count(backend, own, snapshot)
+            backend: self._counters(backend, own, deploy, snapshot)
             for backend in subject.backends[:MAX_BACKENDS]
         }
         is_redirect = any(view.check.is_redirect for view in own.values())
@@ -239,7 +270,8 @@ class HoldInquiry:
             is_down = view.is_down and not is_fresh
         if urgency not in (None, Urgency.OPERATOR):
             verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
-            return Report(verdict, statements(exclusions, server.member))
+            is_ejected = exclusions[0].cause is Cause.EJECTED
+            return Report(verdict, statements(exclusions, server.member), fails_requests=is_ejected)
         if is_down:
             return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
         if view.check.exists and not is_fresh:

@@ -17,6 +17,7 @@ from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.address import unpack_address
 from lb.deploy.backend_hosts import Snapshot
+from lb.deploy.release_history import ReleaseHistory
 from lb.deploy.seen_deploys import SeenDeploys
 from lb.drain.leaves import Departures, Leave
 from lb.policy.error_rate import ErrorRates
@@ -62,10 +63,13 @@ class _OpenInquiry:
 class DrainQueries:
     """The open queries at one load balancer. Times are on the clock of its agent."""
 
-    def __init__(self, policy: Policy, error_rates: ErrorRates, now: float) -> None:
+    def __init__(
+        self, policy: Policy, error_rates: ErrorRates, now: float, history: ReleaseHistory | None = None
+    ) -> None:
         decisions = policy.snapshot
         self._policy = policy
         self._error_rates = error_rates
+        self.history = history or ReleaseHistory()
         self._seen = SeenDeploys()
         self._seen.observe_all(decisions.members.values(), decisions.config, now)
         self._departures = Departures(decisions.plan.servers, now)
@@ -160,7 +164,7 @@ class DrainQueries:
             return
         decisions = self._policy.snapshot
         self._seen.observe_all(decisions.members.values(), decisions.config, now)
-        snapshot = Snapshot(decisions, views, self._error_rates, now)
+        snapshot = Snapshot(decisions, views, self._error_rates, self.history, now)
         gone_balancers = cache(self._gone_balancers)  # reads all members, so at most once per poll
         for entry in asking:
             report = entry.inquiry.report(entry.request, snapshot, blockers)

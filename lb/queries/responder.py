@@ -12,6 +12,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
+from lb.deploy.release_history import ReleaseHistory
 from lb.drain.leaves import Leave
 from lb.policy.snapshot import Policy
 from lb.queries.hold_inquiry import Blockers
@@ -32,12 +33,13 @@ class DrainResponder:
         policy: Policy,
         balancer: DrainingBalancer,
         blockers: Callable[[], Blockers] = Blockers,
+        history: ReleaseHistory | None = None,
     ) -> None:
         self._agent = agent
         self._balancer = balancer
         self._policy = policy
         self._blockers = blockers
-        self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time())
+        self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time(), history)
         self._has_queries = trio.Event()
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 

@@ -25,6 +25,12 @@ MAX_NAMES = 3
 """Servers or hosts that one statement names. Further ones are only counted."""
 MAINTENANCE_TAIL = WINDOW + 3.0
 """Seconds after maintenance was last seen in which the page's 503s may still count as recent responses."""
+RECOVERED_SHARE, HYSTERESIS_TIME = 0.01, 60.0
+"""A failing backend recovers below this share of errors, or after so many seconds below the usual threshold.
+
+Otherwise, an error rate near the threshold would change the severity every few seconds.
+"""
+SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
 
 
 class BackendHealth(Struct, frozen=True):
@@ -35,7 +41,9 @@ class BackendHealth(Struct, frozen=True):
 
     Attributes:
         recent: the responses that clients have received recently. None for a TCP service.
-        failing: the servers that are clearly worse than the others or mostly fail, sorted by name.
+        is_failing: whether a clear share of the backend's recent requests has failed.
+        failing: the servers that are ejected, clearly worse than the others or mostly fail, sorted by name.
+        fail_alike: whether there are several servers, and all have the same fault.
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
     """
@@ -48,7 +56,10 @@ class BackendHealth(Struct, frozen=True):
     working: int
     slow: int
     recent: Responses | None
+    is_failing: bool
     failing: tuple[str, ...]
+    ejected: tuple[str, ...]
+    fail_alike: bool
     is_on_backup: bool
     is_in_maintenance: bool
     has_only_redirects: bool  # every health check that passes gets a redirect
@@ -59,11 +70,6 @@ class BackendHealth(Struct, frozen=True):
         return self.healthy + self.drained + self.down
 
     @property
-    def is_failing(self) -> bool:
-        """Whether a clear share of the backend's recent requests has failed."""
-        return self.recent is not None and is_failing(self.recent)
-
-    @property
     def is_unserved(self) -> bool:
         """Whether clients need a server, and none gets requests."""
         return not self.serving and not self.is_in_maintenance
@@ -72,11 +78,13 @@ class BackendHealth(Struct, frozen=True):
     def line(self) -> HealthLine:
         """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
         count = _count_text(self.healthy, self.servers, self.drained)
+        hint = f" ({SHARED_CAUSE})" if self.fail_alike else ""
         rules = (
             (self.is_in_maintenance, Severity.WARNING, f"in maintenance, {count}"),
-            (not self.healthy, Severity.CRITICAL, count),
+            (not self.healthy, Severity.CRITICAL, count + hint),
             (not self.serving, Severity.CRITICAL, f"{count}, but none gets requests"),
-            (self.is_failing, Severity.CRITICAL, self._error_text()),
+            (self.is_failing, Severity.CRITICAL, self._error_text() + hint),
+            (self.ejected, Severity.WARNING, f"{count}, {self._ejected_text()}"),
             (self.failing, Severity.WARNING, self._error_text()),
             (self.slow, Severity.WARNING, f"the health check times out at {counted(self.slow, 'server')}"),
             (self.is_on_backup, Severity.WARNING, f"{count}, only backups in use"),
@@ -88,6 +96,9 @@ class BackendHealth(Struct, frozen=True):
                 return HealthLine(severity, f"{self.name}: {text}")
         return HealthLine(Severity.OK, f"{self.name}: {count}")
 
+    def _ejected_text(self) -> str:
+        return f"{named(self.ejected)} ejected for failing requests" if self.ejected else ""
+
     def _error_text(self) -> str:
         recent = self.recent or Responses()
         if recent.abandoned > recent.total:
@@ -96,8 +107,10 @@ class BackendHealth(Struct, frozen=True):
             parts = [f"{percent(error_ratio(recent))} of recent requests failed"]
         else:
             parts = ["requests are retried or cancelled"]
-        if self.failing:
-            parts.append(f"at {named(self.failing)}")
+        if in_rotation := [name for name in self.failing if name not in self.ejected]:
+            parts.append(f"at {named(in_rotation)}")
+        if self.ejected:
+            parts.append(f"with {named(self.ejected)} now ejected")
         if self.down:
             parts.append(f"with {counted(self.down, 'server')} down")
         return ", ".join(parts)
@@ -109,9 +122,15 @@ class BackendJudge:
     def __init__(self, rates: ErrorRates) -> None:
         self._rates = rates
         self._maintenance_seen: dict[str, float] = {}  # when each backend was last in maintenance
+        self._failing_seen: dict[str, float] = {}  # when each failing backend was last above the threshold
 
     def health(
-        self, names: Iterable[str], view: WorkerView, in_maintenance: Set[str], now: float
+        self,
+        names: Iterable[str],
+        view: WorkerView,
+        in_maintenance: Set[str],
+        now: float,
+        ejected: Set[ServerName] = frozenset(),
     ) -> list[BackendHealth]:
         """Return the health of the backends `names`, worst first."""
         self._maintenance_seen |= dict.fromkeys(in_maintenance, now)
@@ -122,6 +141,7 @@ class BackendJudge:
             self._judge(
                 name,
                 servers[name],
+                ejected & servers[name].keys(),
                 now,
                 is_http=name in view.backends,
                 is_in_maintenance=name in in_maintenance,
@@ -131,14 +151,22 @@ class BackendJudge:
         return sorted(backends, key=lambda backend: (backend.line.severity.rank, backend.name))
 
     def _judge(
-        self, name: str, servers: Servers, now: float, *, is_http: bool, is_in_maintenance: bool
+        self,
+        name: str,
+        servers: Servers,
+        ejected: Set[ServerName],
+        now: float,
+        *,
+        is_http: bool,
+        is_in_maintenance: bool,
     ) -> BackendHealth:
         recent = self._recent(name, servers, now)
-        failing = self._rates.failing(servers, now)
+        failing = self._rates.failing(servers, now) | ejected
         states = Counter(server.traffic for server in servers.values())
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
         serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
+        is_failing_now = is_http and self._is_failing(name, recent, now)
         return BackendHealth(
             name,
             healthy=len(servers) - drained - down,
@@ -148,11 +176,30 @@ class BackendJudge:
             working=len(serving.keys() - failing),
             slow=sum(server.check.has_timed_out for server in serving.values()),
             recent=recent if is_http else None,
+            is_failing=is_failing_now,
             failing=tuple(sorted(each.server for each in failing)),
+            ejected=tuple(sorted(each.server for each in ejected)),
+            fail_alike=(is_failing_now or not serving) and self._fail_alike(servers, failing, now),
             is_on_backup=states[Traffic.BACKUP] > 0,
             is_in_maintenance=is_in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
         )
+
+    def _is_failing(self, backend: str, recent: Responses, now: float) -> bool:
+        if is_failing(recent):
+            self._failing_seen[backend] = now
+        elif not is_failing(recent, RECOVERED_SHARE):
+            self._failing_seen.pop(backend, None)
+        return now < self._failing_seen.get(backend, -math.inf) + HYSTERESIS_TIME
+
+    def _fail_alike(self, servers: Servers, failing: Set[ServerName], now: float) -> bool:
+        in_use = {name: each for name, each in servers.items() if each.is_down or each.traffic.gets_requests}
+        if len(in_use) < 2:
+            return False
+        if all(each.is_down and each.check.has_failed for each in in_use.values()):
+            return len({(each.check.state, each.check.http_status) for each in in_use.values()}) == 1
+        some_are_worse = 0 < len(in_use.keys() & failing) < len(in_use)
+        return not some_are_worse and all(self._rates.recent(name, now).attempts.failed for name in in_use)
 
     def _recent(self, backend: str, servers: Servers, now: float) -> Responses:
         """Return the recent responses without those of the maintenance page, which reach no server."""

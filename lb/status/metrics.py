@@ -68,6 +68,11 @@ def backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
             lambda each: len(each.failing),
         ),
         gauge(
+            "backend_ejected_servers",
+            "Servers that are out of rotation because they fail more requests than the others.",
+            lambda each: len(each.ejected),
+        ),
+        gauge(
             "backend_maintenance",
             "1 while the backend is in maintenance.",
             lambda each: int(each.is_in_maintenance),

@@ -27,7 +27,6 @@ Count = Annotated[int, Meta(extra_json_schema={"minimum": 0})]
 Time = Annotated[Count, _doc("Milliseconds since 1970")]
 Recent = Annotated[Count | None, _doc("A count over the last 15 s. Null for a TCP service")]
 ErrorRatio = Annotated[float | None, _doc("The share of 5xx among the recent responses, from 0 to 1")]
-IsFailing = Annotated[bool, _doc("At least 3 of the recent responses, and at least 5%, were errors")]
 
 
 class BackendRow(Struct, frozen=True, kw_only=True):
@@ -48,8 +47,9 @@ class BackendRow(Struct, frozen=True, kw_only=True):
     recent_responses: Recent = None
     recent_errors: Recent = None
     error_ratio: ErrorRatio = None
-    is_failing: IsFailing = False
+    is_failing: Annotated[bool, _doc("Recent errors have reached 5% of the responses")] = False
     failing_servers: tuple[str, ...] = ()
+    ejected_servers: tuple[str, ...] = ()
     failing_since: Time | None = None
     is_tcp: bool = False
     is_in_maintenance: Annotated[bool, _doc("Clients get the maintenance page")] = False
@@ -80,7 +80,7 @@ class ServerRow(Struct, frozen=True, kw_only=True, gc=False):
     recent_responses: Recent = None
     recent_errors: Recent = None
     error_ratio: ErrorRatio = None
-    is_failing: IsFailing = False
+    is_failing: Annotated[bool, _doc("It is ejected, clearly worse than the others, or mostly fails")] = False
     since: Time
     notes: Annotated[tuple[str, ...], _doc("Short notes that programs may match")]
     detail: Annotated[str, _doc("The notes, and every cause of a drain with its remedy, in words")] = ""

@@ -34,10 +34,12 @@ from gossip.ipc.overview_bodies import as_json_object
 from gossip.settings.duration import Seconds
 from lb.decision_log import waits_and_remedies
 from lb.deploy.backend_hosts import Snapshot, StoppedRelease
+from lb.deploy.release_history import ReleaseHistory
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.offload import offload
 from lb.policy.decision import PolicyPhase
 from lb.policy.error_rate import WINDOW
+from lb.policy.rotation import Cause
 from lb.policy.view import WorkerView
 from lb.status.backends import BackendHealth, BackendJudge, headline, named
 from lb.status.certificates import certificate_metrics, certificate_report, certificate_warnings
@@ -54,6 +56,7 @@ from lb.status.model import (
     StoppedReleaseRow,
 )
 from lb.status.outages import OutageEvent, OutageKind, Outages
+from lb.status.peer_health import PeerHealth
 from lb.status.recent_changes import ChangeHistory
 from lb.status.releases import BackendReleases, count_releases, has_deploys, stopped_line
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
@@ -71,6 +74,7 @@ if TYPE_CHECKING:
     from lb.haproxy.api.observer import WorkerObserver
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.policy.decision import PlanStep
+    from lb.policy.members import MemberState
     from lb.policy.view import Servers
     from lb.status.recent_changes import PastChange
 
@@ -79,6 +83,8 @@ log = logging.getLogger("lb")
 NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
 OUTAGE_CHECK_INTERVAL = 0.9
 """Minimum seconds between two checks for outages. It is just below the interval of an idle poll."""
+RELEASE_CHECK_INTERVAL = 0.003
+"""Seconds, per server, between two checks of whether the releases serve well."""
 MAX_WAITING_QUERIES = 64
 """Health queries that may wait for their responses. Further queries get no response."""
 _PHASE_PROBLEMS = {
@@ -97,6 +103,8 @@ class StatusSources(NamedTuple):
     in_maintenance: Callable[[], Set[str]]  # the backends for which HAProxy sends the maintenance page
     routes: Callable[[], Mapping[str, str]]  # the backend of each route
     certificates: Callable[[], CertificateSet | None]  # None without a certificate directory
+    retired: Callable[[], Set[str]]  # the backends that a reload has removed from the settings
+    other_balancers: Callable[[], Sequence[str]]  # those that are alive
 
 
 class StatusReporter:
@@ -119,6 +127,9 @@ class StatusReporter:
         self._observer = observer
         self._sources = sources
         self._judge = BackendJudge(observer.error_rates)
+        self._peers = PeerHealth(agent, sources.other_balancers)
+        self.releases = ReleaseHistory()
+        self._next_release_check = -math.inf
         self._changes = ChangeHistory()
         self._servers = ServerHistory()
         self._outages = Outages()
@@ -140,9 +151,9 @@ class StatusReporter:
         """Return the status."""
         view, error = await self._view()
         decisions, clock = self._controller.decisions, WallClock(trio.current_time(), time.time())
-        rows = self._rows(view)
-        planned = await offload(len(view.servers), rows.all_servers)
         backends = await self._backends(view)
+        rows = self._rows(view, backends)
+        planned = await offload(len(view.servers), rows.all_servers)
         servers = await collect_in_batches(map(rows.row, planned))
         releases, stopped = await self._releases(view)
         severity, text = NO_STATISTICS if error else headline(backends, self._other_problems(stopped))
@@ -164,8 +175,13 @@ class StatusReporter:
         )
 
     async def read_json(self) -> dict[str, object]:
-        """Return the status, as ``/v1/lb`` serves it."""
-        return await as_json_fields(await self.read())
+        """Return the status, as ``/v1/lb`` serves it. The headline covers the other load balancers too."""
+        of_peers = await self._peers.lines()
+        status = await self.read()
+        if of_peers and of_peers[0].severity.rank < status.severity.rank:
+            severity, text = of_peers[0]
+            status = replace(status, severity=severity, headline=f"{text}; here, {status.headline}")
+        return await as_json_fields(status)
 
     async def collect(self) -> list[Family]:
         """Return the metrics."""
@@ -222,10 +238,8 @@ class StatusReporter:
         elif self._applier.status.fault(trio.current_time()):
             texts.append("HAProxy does not run the desired configuration")
         texts += map(balancer_failed_text, sorted(self._sources.failed_balancers()))
-        holds = self._hold_rows()
-        if failed := sorted(
-            {hold.member for hold in holds if hold.phase == Phase.FAILED and not hold.is_gone}
-        ):
+        members = self._controller.decisions.members.values()
+        if failed := sorted(each.name for each in members if each.is_present and _has_failed_deploy(each)):
             texts.append(f"deploy failed on {named(failed)}")
         if phase_problem := _PHASE_PROBLEMS.get(self._controller.decisions.state.phase):
             texts.append(phase_problem)
@@ -256,8 +270,9 @@ class StatusReporter:
             recent_responses=errors.responses,
             recent_errors=errors.errors,
             error_ratio=errors.ratio,
-            is_failing=errors.is_failing,
+            is_failing=backend.is_failing,
             failing_servers=backend.failing,
+            ejected_servers=backend.ejected,
             failing_since=None if since is None or severity is Severity.OK else clock.moment(since),
             is_tcp=backend.recent is None and backend.servers > 0,
             is_in_maintenance=backend.is_in_maintenance,
@@ -273,10 +288,10 @@ class StatusReporter:
         view = self._observer.latest
         if view.identity is None:
             return [NO_STATISTICS]
-        if query.name == HOST_HEALTH:
-            servers, rows = self._controller.decisions.plan.servers, self._rows(view)
-            return [rows.line(each) for each in servers if each.member == query.source_node]
         backends = await self._backends(view)
+        if query.name == HOST_HEALTH:
+            servers, rows = self._controller.decisions.plan.servers, self._rows(view, backends)
+            return [rows.line(each) for each in servers if each.member == query.source_node]
         releases, stopped = await self._releases(view)
         return [
             *(backend.line for backend in backends),
@@ -299,6 +314,21 @@ class StatusReporter:
             for outage in self._outages.observe(await self._backends(view), now):
                 _log_outage(outage, now)
                 self._wake_dashboard()
+        if now >= self._next_release_check:
+            self._next_release_check = now + max(
+                OUTAGE_CHECK_INTERVAL, RELEASE_CHECK_INTERVAL * len(view.servers)
+            )
+            await self._record_releases(self._snapshot(view))
+
+    async def _record_releases(self, snapshot: Snapshot) -> None:
+        self.releases.retain(snapshot.decisions.members)
+        for backend in snapshot.unproven_backends():
+            await trio.lowlevel.checkpoint()
+            snapshot.record_releases(backend)
+
+    def _snapshot(self, view: WorkerView) -> Snapshot:
+        decisions, rates = self._controller.decisions, self._observer.error_rates
+        return Snapshot(decisions, view.servers, rates, self.releases, trio.current_time())
 
     def _record(self, view: WorkerView, backends: Set[str], now: float) -> list[ServerEvent]:
         self._recorded = view.servers
@@ -344,9 +374,14 @@ class StatusReporter:
 
     async def _backends(self, view: WorkerView) -> list[BackendHealth]:
         names, in_maintenance = self._backend_names(), self._sources.in_maintenance()
-        return await offload(
-            len(view.servers), self._judge.health, names, view, in_maintenance, trio.current_time()
+        decisions = self._controller.decisions
+        keys = {key for key, cause in decisions.draining.items() if cause is Cause.EJECTED}
+        ejected = {server.full_name for server in decisions.plan.select(keys)}
+        backends = await offload(
+            len(view.servers), self._judge.health, names, view, in_maintenance, trio.current_time(), ejected
         )
+        retired = self._sources.retired()
+        return [each for each in backends if each.name not in retired or each.serving or each.is_failing]
 
     async def _releases(self, view: WorkerView) -> tuple[list[BackendReleases], list[StoppedRelease]]:
         """Return the named releases of each backend, and the releases whose deploys are rejected."""
@@ -355,22 +390,22 @@ class StatusReporter:
         # `releases` leaves out the hosts without servers, but those hosts can stop a release too.
         if not has_deploys(decisions):
             return releases, []
-        snapshot = Snapshot(decisions, view.servers, self._observer.error_rates, trio.current_time())
+        snapshot = self._snapshot(view)
         stopped: list[StoppedRelease] = []
         for backend in self._backend_names():
             await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds
             stopped += snapshot.backend(backend).stopped_releases()
         return releases, stopped
 
-    def _rows(self, view: WorkerView) -> ServerRows:
+    def _rows(self, view: WorkerView, backends: Sequence[BackendHealth]) -> ServerRows:
         decisions, rates = self._controller.decisions, self._observer.error_rates
-        return ServerRows(self._node, decisions, view.servers, rates, trio.current_time())
+        return ServerRows(self._node, decisions, view.servers, rates, backends, trio.current_time())
 
     def _hold_rows(self) -> Sequence[HoldOverview]:
         members = self._controller.decisions.members.values()
 
         def working_releases() -> list[Mapping[str, str]]:
-            return [each.releases for each in members if all(h.phase is not Phase.FAILED for h in each.holds)]
+            return [each.releases for each in members if each.is_present and not _has_failed_deploy(each)]
 
         holds = ((each.name, each.status, each.holds) for each in members if each.holds)
         return rows_of_holds(holds, working_releases)
@@ -385,6 +420,10 @@ async def as_json_fields(status: BalancerStatus) -> dict[str, object]:
     fields: dict[str, object] = to_builtins(replace(status, servers=()))
     fields["servers"] = await collect_in_batches(map(to_builtins, status.servers))
     return fields
+
+
+def _has_failed_deploy(member: MemberState) -> bool:
+    return any(hold.phase is Phase.FAILED for hold in member.holds)
 
 
 def _log_outage(outage: OutageEvent, now: float) -> None:

@@ -11,12 +11,11 @@ from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
 from gossip.phrases import counted, duration_text
 from lb.policy.decision import Topic
-from lb.policy.error_rate import is_failing
 from lb.policy.explain import phrases
 from lb.policy.plan import Server
 from lb.policy.rotation import Cause
 from lb.policy.rules import WaitReason
-from lb.policy.view import FULL_WEIGHT, Responses, Traffic
+from lb.policy.view import FULL_WEIGHT, Responses, ServerName, Traffic
 from lb.status.backends import error_ratio, shares
 from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from lb.policy.rotation import Exclusion
     from lb.policy.snapshot import PolicySnapshot
     from lb.policy.view import Servers, ServerView
+    from lb.status.backends import BackendHealth
 
 NOT_PLANNED = "not in the plan"
 _KEPT: Mapping[str, str] = {
@@ -57,6 +57,7 @@ class ServerRows:
         decisions: PolicySnapshot,
         servers: Servers,
         rates: ErrorRates,
+        backends: Sequence[BackendHealth],
         now: float,
     ) -> None:
         self._node = node
@@ -64,6 +65,7 @@ class ServerRows:
         self._servers = servers
         self._shares = shares(servers)
         self._rates = rates
+        self._failing = {ServerName(each.name, server) for each in backends for server in each.failing}
         self._now = now
         self._clock = WallClock(now, time.time())
         self._notes: dict[ServerKey, list[Note]] = defaultdict(list)
@@ -106,7 +108,7 @@ class ServerRows:
             recent_responses=errors.responses,
             recent_errors=errors.errors,
             error_ratio=errors.ratio,
-            is_failing=errors.is_failing,
+            is_failing=server.full_name in self._failing,
             since=max(changes, default=0),
             notes=tuple(self._note_codes(server, view)),
             detail="; ".join(self._details(server, view)),
@@ -122,9 +124,10 @@ class ServerRows:
             severity, text = Severity.WARNING, "gets no requests"
         if release := self._release(server):
             details.append(f"release {release}")
-        if is_failing(recent := self._recent(server, view) or Responses()):
+        attempts = (self._recent(server, view) or Responses()).attempts
+        if server.full_name in self._failing and attempts.failed:
             severity = Severity.CRITICAL
-            details.insert(0, f"{percent(error_ratio(recent))} of its recent requests failed")
+            details.insert(0, f"{percent(attempts.failure_rate)} of its recent requests failed")
         return HealthLine(severity, "; ".join([f"{server.backend} at {server.address}: {text}", *details]))
 
     def _release(self, server: Server) -> str:
@@ -141,6 +144,8 @@ class ServerRows:
         notes = [_note_code(note) for note in self._notes.get(server.key, ())]
         if self._decisions.reported.applies(Cause.OPERATOR_DRAIN, server.key):
             notes.append(OPERATOR_NOTE)
+        if self._decisions.reported.applies(Cause.EJECTED, server.key):
+            notes.append(Cause.EJECTED.value)
         notes += _plain_notes(server, view)
         if view is not None and view.is_down and (reason := view.check.reason or view.check.code):
             notes.append(f"check failed: {reason}")
@@ -177,14 +182,13 @@ class RecentErrors(NamedTuple):
     responses: int | None = None
     errors: int | None = None
     ratio: float | None = None
-    is_failing: bool = False
 
 
 def recent_errors(recent: Responses | None) -> RecentErrors:
     """Describe the `recent` responses, which are None for a TCP service."""
     if recent is None:
         return RecentErrors()
-    return RecentErrors(recent.total, recent.errors, error_ratio(recent), is_failing(recent))
+    return RecentErrors(recent.total, recent.errors, error_ratio(recent))
 
 
 def drain_text(causes: str, requests: int, seconds: float) -> str:

@@ -21,6 +21,7 @@ from types import MappingProxyType
 
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import is_transient
@@ -75,10 +76,10 @@ class HAProxy:
     __slots__ = (
         "_reload_timeout",
         "_saved_states",
-        "_state_file",
         "master",
         "observer",
         "runtime",
+        "sockets",
     )
 
     def __init__(
@@ -91,7 +92,7 @@ class HAProxy:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
         self.observer = self.runtime.observer
-        self._state_file = sockets.state_file
+        self.sockets = sockets
         self._saved_states = EMPTY_STATE
         self._reload_timeout = reload_timeout
 
@@ -122,7 +123,7 @@ class HAProxy:
 
     def use_state_file(self, path: Path) -> None:
         """Use `path` as the state file from now on. Pass the path that the next configuration names."""
-        self._state_file = path
+        self.sockets = replace(self.sockets, state_file=path)
 
     def reset_state_file(self) -> None:
         """Write a state file with only the drains, so that a start of HAProxy restores no stale state.
@@ -137,20 +138,22 @@ class HAProxy:
                 raise
             # On a full disk, overwriting the existing file still works. If no file exists, there is no
             # stale state, and HAProxy starts without the file.
-            if self._state_file.exists():
+            if self.sockets.state_file.exists():
                 self._empty_in_place()
 
     def _empty_in_place(self) -> None:
         try:
-            overwrite_file(self._state_file, EMPTY_STATE)
+            overwrite_file(self.sockets.state_file, EMPTY_STATE)
         except OSError as error:
-            raise HAProxyError(f"cannot empty the state file {self._state_file}: {error.strerror}") from error
+            raise HAProxyError(
+                f"cannot empty the state file {self.sockets.state_file}: {error.strerror}"
+            ) from error
 
     def truncate_state_file(self) -> None:
         """Empty the state file after a reload, so that an external reload cannot load stale state."""
         # A missing file is fine. If the file is not writable, the next reload reports the error.
         with suppress(OSError):
-            os.truncate(self._state_file, len(EMPTY_STATE))  # truncating works on a full disk
+            os.truncate(self.sockets.state_file, len(EMPTY_STATE))  # truncating works on a full disk
 
     async def save_states(self, states: Mapping[ServerName, AdminState]) -> None:
         """Put `states` into the state file, so that they survive a reload or restart by another process.
@@ -326,10 +329,10 @@ class HAProxy:
 
     def _write_state(self, state: bytes) -> None:
         try:
-            replace_file(self._state_file, state, prefix=".lb.", mode=STATE_MODE)
+            replace_file(self.sockets.state_file, state, prefix=".lb.", mode=STATE_MODE)
         except OSError as error:
             raise HAProxyError(
-                f"cannot write the state file {self._state_file}: {error.strerror} (see --state-file)"
+                f"cannot write the state file {self.sockets.state_file}: {error.strerror} (see --state-file)"
             ) from error
 
 

@@ -43,6 +43,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_check: str | None = None
     lines: tuple[str, ...] = ()
     max_unavailable: int | str | None = None  # limits deploys, and does not appear in haproxy.cfg
+    eject: bool | None = None  # by default whether gossip-lb generates the backend; not in haproxy.cfg either
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -73,7 +74,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def _check_tcp_service(self) -> None:
         for bind in self.tcp_listen or ():
             check_bind("tcp_listen", bind)
-        for key in ("sticky_cookie", "maintenance", "maintenance_page"):
+        for key in ("sticky_cookie", "maintenance", "maintenance_page", "eject"):
             if getattr(self, key):
                 raise ConfigError(
                     f"{key} needs HTTP, but tcp_listen makes this a TCP service: remove one of them"
@@ -101,7 +102,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     @property
     def affects_haproxy(self) -> bool:
         """Whether any of the settings must be written into haproxy.cfg."""
-        return self != BackendSettings(max_unavailable=self.max_unavailable)
+        return self != BackendSettings(max_unavailable=self.max_unavailable, eject=self.eject)
 
 
 def max_unavailable_text(value: object) -> str:

@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
-from tests.support.load import Http, Traffic
+from tests.support.load import Http, Load, Traffic
 from tests.support.site import STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
@@ -20,7 +20,7 @@ def wait_for_warning(balancer: Balancer, text: str) -> None:
 
 def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
     with Site(tmp_path) as site:
-        balancer = site.add_balancer()
+        balancer = site.add_balancer("[lb.backend.web]\neject = false\n")
         operator = CliRunner(balancer.config, capsys)
         good, bad = site.add_host(application=STATIC), site.add_host()
         site.wait_until_idle()
@@ -56,6 +56,41 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
         assert metric(balancer, 'gossip_lb_backend_healthy_servers{backend="web"}') == 0
         events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
         assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
+
+
+def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tmp_path, capsys):
+    with Site(tmp_path) as site:
+        active, standby = site.add_balancer(), site.add_balancer()
+        operator = CliRunner(active.config, capsys)
+        site.add_host(application=STATIC)
+        bad = site.add_host()
+        site.wait_until_idle()
+        bad.fail_requests(1)
+        with Load([active.address], REQUESTS):
+            wait_for_warning(active, 'msg="server ejected" event=lb.eject server=web/web-2')
+            for shows_it in (  # each retry puts the server back for a moment
+                lambda: "ejected" in operator.status()["servers"][1]["notes"],
+                lambda: "it was ejected" in " ".join(bad.gossip("status").stdout.split()),
+                lambda: metric(active, 'gossip_lb_backend_ejected_servers{backend="web"}') == 1,
+                lambda: standby.get_json("/v1/lb")["headline"].startswith("at lb-1, web: "),
+                lambda: " web-2 " in (active.folder / ".lb.state").read_text(),
+            ):
+                eventually(shows_it, TIMEOUT, active.status)
+            active.kill_daemon()
+        eventually(lambda: active.servers() == {"web-1": "UP", "web-2": "UP"}, TIMEOUT, "the server's return")
+        assert " web-2 " not in (active.folder / ".lb.state").read_text()
+
+
+def test_a_service_whose_route_was_removed_raises_no_alarm(tmp_path):
+    routes = '[lb.routes]\n"*" = "web"\n'
+    with Site(tmp_path) as site:
+        balancer = site.add_balancer(routes + '"blog.example.com" = "blog"\n')
+        site.add_host(application=STATIC)
+        site.wait_until_idle()
+        assert balancer.get_json("/v1/lb")["headline"] == "blog: no servers"
+        balancer.settings.write_text(routes)
+        balancer.daemon.send_signal(signal.SIGHUP)
+        eventually(lambda: balancer.get_json("/v1/lb")["severity"] == "ok", TIMEOUT, balancer.status)
 
 
 def test_maintenance_page_is_no_error_and_a_tcp_service_has_no_error_rate(tmp_path, capsys):

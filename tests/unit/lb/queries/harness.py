@@ -140,6 +140,8 @@ class Balancer:
         """Return the report on a drain after as many polls as an idle server needs."""
         return [self.ask(name, Question.DRAIN, hold_id, **fields) for _ in range(IDLE_POLLS)][-1]
 
+    def snapshot(self):
+        return Snapshot(self.decisions.snapshot, self.views, self.error_rates, self.queries.history, self.now)
+
     def stopped_releases(self):
-        snapshot = Snapshot(self.decisions.snapshot, self.views, self.error_rates, self.now)
-        return list(snapshot.backend("web").stopped_releases())
+        return list(self.snapshot().backend("web").stopped_releases())

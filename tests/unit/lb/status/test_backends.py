@@ -1,6 +1,8 @@
 """The headline, outages, shares, timeline and certificate report, from views of HAProxy on virtual time."""
 
+from itertools import groupby
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -28,7 +30,7 @@ from lb.policy.view import (
     WorkerIdentity,
     WorkerView,
 )
-from lb.status.backends import BackendJudge, headline, shares
+from lb.status.backends import SHARED_CAUSE, BackendJudge, headline, shares
 from lb.status.certificates import DAY, certificate_metrics, certificate_report
 from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
 from lb.status.outages import OutageKind, Outages
@@ -91,7 +93,8 @@ class Site:
         ([UP, UP], "ok", "3 of 3 servers healthy"),
         ([UP, DRAINED], "ok", "2 of 3 servers healthy, 1 drained"),
         ([UP, DOWN], "warning", "api: 1 of 2 servers healthy"),
-        ([DOWN, DOWN], "critical", "api: 0 of 2 servers healthy"),
+        ([DOWN, DOWN], "critical", f"api: 0 of 2 servers healthy ({SHARED_CAUSE})"),
+        ([DOWN, replace(DOWN, check=Check(CheckState.FAILED))], "critical", "api: 0 of 2 servers healthy"),
         ([], "critical", "api: no servers"),
         ([ServerView(Traffic.NO_WEIGHT)], "critical", "api: 1 of 1 server healthy, but none gets requests"),
         ([ServerView(Traffic.BACKUP)], "warning", "api: 1 of 1 server healthy, only backups in use"),
@@ -127,6 +130,19 @@ def test_a_third_of_the_requests_failing_is_reported_once_within_8_seconds_and_s
     assert site.run(30, good, bad, good).text == "api: 33% of recent requests failed, at 1"
     assert site.run(25, good, good, good) == ("ok", "api: 3 of 3 servers healthy")
     assert site.events == [OutageKind.ERRORS, OutageKind.ENDED]
+
+
+def test_errors_on_all_servers_point_to_a_shared_cause():
+    assert SHARED_CAUSE in Site(2).run(5, (20, 4), (20, 5)).text
+    assert SHARED_CAUSE not in Site(2).run(5, (20, 1), (20, 10)).text
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_an_error_rate_near_the_threshold_does_not_make_the_severity_flap(seed):
+    site, rng = Site(1), Random(seed)
+    severities = [site.run(1, (20, sum(rng.random() < 0.05 for _ in range(20)))).severity for _ in range(180)]
+    assert len(list(groupby(severities))) <= 4
+    assert site.run(16, (20, 0)).severity is Severity.OK
 
 
 def test_stray_errors_are_not_reported():

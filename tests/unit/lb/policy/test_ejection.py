@@ -1,0 +1,229 @@
+"""Ejection on virtual time: the real policy and error rates, with requests that the test balances."""
+
+from collections import Counter
+from math import inf
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from gossip.drain.holds import Kind, Phase
+from lb.policy.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, Change, Ejector
+from lb.policy.rotation import Cause
+from lb.policy.view import AttemptCounters, ServerName, WorkerView
+from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, Balancer
+
+POLLS_PER_SECOND = 5
+DAY = 86_400
+
+
+class Site(Balancer):
+    """Sends `rate` requests per second to the servers in rotation, in turn."""
+
+    def __init__(self, count=4, rate=100, seed=0, **options):
+        super().__init__(count, **options)
+        self.ejector, self.backends = Ejector(self.error_rates), {"web"}
+        self.rate, self.rng = rate, Random(seed)
+        self.errors, self.latency = {}, {}  # by server: the share of 500s, and the seconds for a response
+        self.cancelled = 0.0  # the share of the requests that clients cancel at once
+        self.changes, self.sent, self.failed = [], 0, 0
+        self._due, self._in_flight = 0.0, []
+        self.run(1)
+
+    @property
+    def ejected(self):
+        return "".join(sorted(name.server for name in self.ejector.ejected))
+
+    def run(self, seconds):
+        """Return the servers that are ejected after `seconds`."""
+        for _ in range(round(seconds * POLLS_PER_SECOND)):
+            self.rig.now += 1 / POLLS_PER_SECOND
+            self._exchange()
+            self.error_rates.observe(WorkerView(taken_at=self.now, servers=dict(self.views)))
+            if events := self.ejector.update(self.decisions.snapshot, self.views, self.backends, self.now):
+                self._apply(events)
+        return self.ejected
+
+    def _apply(self, events):
+        self.changes += [event.change for event in events]
+        for event in events:
+            view, state = self.views[event.server], DRAINED if event.ejection else UP
+            if not view.is_down:
+                self.views[event.server] = replace(view, traffic=state.traffic, health=state.health)
+        self.exclude(Cause.EJECTED, *self.ejector.ejected.values())
+
+    def _exchange(self):
+        serving = [name.server for name, view in self.views.items() if view.traffic.gets_requests]
+        started, aborted = Counter(), Counter()
+        self._due += self.rate / POLLS_PER_SECOND
+        while self.sent < self._due:
+            name = serving[self.sent % len(serving)]
+            self.sent += 1
+            started[name] += 1
+            if self.rng.random() < self.cancelled:
+                aborted[name] += 1
+            else:
+                self._in_flight.append((self.now + self.latency.get(name, 0), name))
+        ended = Counter(name for due, name in self._in_flight if due <= self.now)
+        self._in_flight = [each for each in self._in_flight if each[0] > self.now]
+        for full_name, view in self.views.items():
+            name = full_name.server
+            errors = sum(self.rng.random() < self.errors.get(name, 0) for _ in range(ended[name]))
+            self.failed += errors
+            self.views[full_name] = replace(
+                view,
+                requests=view.requests + started[name] - ended[name] - aborted[name],
+                responses=view.responses + ended[name],
+                errors=view.errors + errors,
+                attempts=AttemptCounters(
+                    view.attempts.started + started[name],
+                    client_aborts=view.attempts.client_aborts + aborted[name],
+                ),
+            )
+
+
+def site_that_has_ejected_a(**options):
+    site = Site(**options)
+    site.errors = {"a": 1}
+    assert site.run(2) == "a"
+    return site
+
+
+def test_a_broken_server_fails_under_one_percent_of_the_requests_and_returns_after_its_repair():
+    site = site_that_has_ejected_a()
+    site.run(118)
+    assert site.failed < 0.01 * site.sent
+    assert site.changes.count(Change.RETRY) == 3
+    site.errors = {}
+    assert site.run(BACKOFF.maximum) == ""
+
+
+def test_the_backoff_starts_again_after_the_probation():
+    site = site_that_has_ejected_a()
+    site.errors = {}
+    site.run(BACKOFF.initial + PROBATION_TIME)
+    site.errors = {"a": 1}
+    assert site.run(2) == "a"
+    site.errors = {}
+    assert site.run(BACKOFF.initial) == ""
+
+
+@pytest.mark.parametrize(
+    ("rate", "own", "shared", "seconds"), [(0.5, 1, 0, 90), (100, 0.2, 0, 6), (100, 1, 0.2, 4)]
+)
+def test_less_evidence_only_takes_longer(rate, own, shared, seconds):
+    site = Site(rate=rate)
+    site.errors = dict.fromkeys("abcd", shared)
+    site.run(60)
+    site.errors["a"] = own
+    site.run(seconds)
+    assert site.changes[0] is Change.FAILS
+
+
+@pytest.mark.parametrize("share", [0.001, 0.05, 0.2, 1])
+@pytest.mark.parametrize("seconds", [300, pytest.param(DAY, marks=pytest.mark.soak)])
+def test_shared_errors_eject_no_server(share, seconds):
+    site = Site()
+    site.errors = dict.fromkeys("abcd", share)
+    site.run(seconds)
+    assert site.failed
+    assert site.changes == []
+
+
+def test_one_burst_of_errors_ejects_no_server():
+    site = Site(rate=1000)
+    site.errors = {"a": 1}
+    site.run(0.2)
+    site.errors = {}
+    site.run(5)
+    assert site.changes == []
+
+
+def test_a_server_returns_when_its_peers_fail_too_and_is_then_spared_for_a_while():
+    site = site_that_has_ejected_a()
+    site.errors = dict.fromkeys("abcd", 1)
+    assert site.run(2) == ""
+    site.errors = {"a": 1}
+    site.run(BACKOFF.initial / 2)
+    assert site.changes == [Change.FAILS, Change.SHARED]
+
+
+def test_a_server_returns_when_its_backend_needs_it():
+    site = site_that_has_ejected_a(min_backends=3)
+    site.show("b", DOWN)
+    site.run(5)
+    assert site.changes == [Change.FAILS, Change.NEEDED]
+
+
+def test_a_hung_server_is_ejected_before_any_timeout_and_sooner_at_its_retry():
+    site = Site()
+    site.latency = {"a": inf}
+    assert site.run(HANG_TIME - 1) == ""
+    assert site.run(2) == "a"
+    site.run(BACKOFF.initial + 1)
+    assert site.changes == [Change.HANGS, Change.RETRY, Change.HANGS]
+
+
+@pytest.mark.parametrize(("latency", "changes"), [(4, []), (8, [Change.HANGS, Change.RESPONDS])])
+def test_a_slow_server_stays_or_returns_with_its_first_response(latency, changes):
+    site = Site()
+    site.latency = {"a": latency}
+    site.run(60)
+    assert site.changes == changes
+
+
+def test_a_server_that_begins_to_serve_long_polls_is_not_ejected():
+    site = Site()
+    site.latency, site.cancelled = dict.fromkeys("abcd", 25), 0.3
+    site.show("a", DOWN)
+    site.run(40)
+    site.show("a", UP)
+    site.run(40)
+    assert site.changes == []
+
+
+def test_a_deploy_uses_up_the_limit_except_for_its_own_host():
+    site = Site()
+    site.hold("b", Phase.CHECKING)
+    site.errors = {"a": 1}
+    assert site.run(3) == ""
+    site.errors = {"b": 1}
+    assert site.run(3) == "b"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda site: site.hold("a", Phase.CHECKING),
+        lambda site: site.hold("a", Phase.DRAINING, kind=Kind.DRAIN),
+        lambda site: site.show("a", DOWN),
+        lambda site: site.backends.clear(),
+    ],
+)
+def test_a_deploy_a_drain_a_failed_check_and_the_setting_end_an_ejection(change):
+    site = site_that_has_ejected_a()
+    change(site)
+    assert site.run(0.2) == ""
+    assert site.changes[-1] is Change.SUPERSEDED
+
+
+def test_a_server_of_the_operator_is_a_peer_but_is_never_ejected():
+    site = Site(1)
+    site.views[ServerName("web", "own")] = UP
+    site.errors = {"own": 1}
+    assert site.run(3) == ""
+    site.errors = {"a": 1}
+    assert site.run(3) == "a"
+
+
+@settings(max_examples=25)
+@given(st.lists(st.sampled_from([0, 0.5, 1]), min_size=1, max_size=8), st.integers(1, 8), st.integers(1, 4))
+def test_only_failing_servers_are_ejected_and_only_within_the_limits(errors, limit, minimum):
+    site = Site(len(errors), max_unavailable=str(limit), min_backends=minimum)
+    site.errors = dict(zip("abcdefgh", errors, strict=False))
+    for _ in range(75):
+        ejected = site.run(0.2)
+        assert all(site.errors[name] for name in ejected)
+        assert len(ejected) <= max(0, min(limit, len(errors) // 2, len(errors) - minimum))
