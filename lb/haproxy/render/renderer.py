@@ -32,6 +32,7 @@ from lb.haproxy.render.backend_rules import (
 from lb.haproxy.render.backend_settings import TIMEOUTS, BackendSettings
 from lb.haproxy.render.binds import check_distinct, has_tls, with_ipv6
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
+from lb.haproxy.render.resilience_defaults import tolerance_options
 from lb.haproxy.render.routes import (
     NO_ROUTE,
     Route,
@@ -356,11 +357,14 @@ class Renderer:
             own_cookie = f"{cookie}_{backend.name}" if cookie in shared_cookies else cookie
             rules += cookie_rules(cookie, own_cookie)
             last_rules.append(named_server_rule(own_cookie))
+        inherited_lines = () if settings.is_tcp else self.config.defaults_lines
+        interval = settings.health_check_interval or self.config.health_check_interval
         return {
             **{key: getattr(settings, key) for key in _BACKEND_KEYS},
             "name": backend.name,
             "binds": tuple(with_ipv6(settings.tcp_listen or (), self.host.ipv6_ports)),
             "check_rules": tuple(check_rules(settings)),
+            "tolerance": tolerance_options((*inherited_lines, *settings.lines), interval),
             "rules": rules,
             "use_server": use_server_rule(backend.name),
             "cookie_server_rules": last_rules,

@@ -9,12 +9,13 @@ The built-in template (`lb/haproxy/render/templates/haproxy.cfg.j2`) uses the sa
 """
 
 import re
+from collections.abc import Iterable, Set
 from typing import NamedTuple
 
 from msgspec import Struct
 
 from lb.haproxy.api.old_worker_routing import use_server_rule
-from lb.haproxy.config.parser import Line, server_options
+from lb.haproxy.config.parser import Line, server_options, split_words
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
 
@@ -61,6 +62,11 @@ SERVER_KEYWORDS = {
 """Together, these options decide how soon a server is marked DOWN and UP."""
 _TOLERANCE_KEYWORDS = frozenset((*SERVER_KEYWORDS, "downinter", "on-marked-down", "on-marked-up"))
 """The options with which an operator decides when a server changes its state, or attaches an action to it."""
+_DIALOGUE_KEYWORDS = frozenset(("agent-check", "ssl", "check-ssl"))
+"""The options with which even a TCP check waits for a process on the server, within ``timeout check``."""
+_FIRST_OPTION = {"default-server": 1, "server": 3, "server-template": 4}
+"""The index of the first server option in each kind of line."""
+_RETRIES_AFTER_CLOSE = frozenset(("empty-response", "all-retryable-errors"))
 _SAFE_RETRIES = frozenset(("none", "conn-failure"))
 """The `retry-on` values that never resend a request that a server has already received."""
 _APPLICATION_CHECK = re.compile(r"(http|tcp|external)-check .*|option \S+(chk|-check)")
@@ -91,9 +97,10 @@ def protect(proxy: Proxy, *, retry_non_idempotent: bool = False) -> Protection:
         else:
             kept.append(_describe(existing))
     lines.append(use_server_rule(proxy.section.name))
-    # Without health checks, a server that an error has marked DOWN would never come back up.
-    is_checked = "no-check" not in proxy.server_keywords()
-    tolerance = _tolerance_lines(proxy)
+    # Without health checks, a server that an error has marked DOWN would never come back up. HAProxy
+    # rejects a check on a server that tracks another server.
+    is_checked = proxy.server_keywords().isdisjoint(("no-check", "track"))
+    tolerance = _lines_with(proxy, _TOLERANCE_KEYWORDS)
     kept += map(_describe, tolerance)
     if is_checked and not tolerance:
         defaults = " ".join(f"{key} {value}" for key, value in SERVER_KEYWORDS.items())
@@ -122,6 +129,44 @@ def has_application_check(proxy: Proxy) -> bool:
     return any(_APPLICATION_CHECK.fullmatch(" ".join(line.words[:2])) for line in proxy.effective_lines)
 
 
+def forbids_failover(proxy: Proxy) -> bool:
+    """Return whether a line keeps HAProxy from retrying a request elsewhere when its connection is closed.
+
+    Closing a connection early would then fail a request that might still have succeeded.
+    """
+    retry_on, retries = proxy.find(*RETRY_ON.words), proxy.find(*RETRIES.words)
+    if retry_on is not None and _RETRIES_AFTER_CLOSE.isdisjoint(retry_on.words):
+        return True
+    if retries is not None and retries.words[-1] == "0":
+        return True
+    if any(line.words == ("http-request", "disable-l7-retry") for line in proxy.effective_lines):
+        return True
+    redispatch = proxy.find(*REDISPATCH.words)
+    if redispatch is None:
+        return _pins_requests(proxy)
+    return redispatch.words[0] == "no" or redispatch.words[-1] == "0"
+
+
+def tolerance_options(lines: Iterable[str], interval: str) -> str:
+    """Return the server options that keep the built-in template from shortening the operator's tolerance.
+
+    `lines` are the operator's additions to a generated backend and its ``defaults``, and `interval` is the
+    backend's `health_check_interval`. The result is "" if the lines leave the timing to the template.
+    """
+    chosen: dict[str, str] = {}
+    for words in map(split_words, lines):
+        if words[0] == "default-server":
+            chosen |= server_options(words[1:])
+    if chosen.keys().isdisjoint(("inter", "fall", "rise")):
+        return ""
+    options = []
+    if "fastinter" not in chosen:
+        options.append(f"fastinter {chosen.get('inter', interval)}")
+    if chosen.keys().isdisjoint(("observe", "error-limit", "on-error")):
+        options.append("observe none")
+    return " ".join(options)
+
+
 def _repeats_requests(proxy: Proxy) -> bool:
     """Return whether HAProxy may retry a request that a server has already received."""
     existing = proxy.find("retry-on")
@@ -131,32 +176,37 @@ def _repeats_requests(proxy: Proxy) -> bool:
 def _suitable_options(proxy: Proxy) -> list[Option]:
     """Return the options that cannot harm the sessions of `proxy`."""
     options = []
-    # Without `timeout check`, a check may take as long as `inter`. The operator may have chosen `inter` with
-    # that in mind.
-    if not _has_own_interval(proxy):
-        timeout = SLOW_CHECK_TIMEOUT if has_application_check(proxy) else CHECK_TIMEOUT
+    # Without `timeout check`, a check may take as long as `inter`. The operator may have chosen a tolerance
+    # with that in mind.
+    if not _lines_with(proxy, _TOLERANCE_KEYWORDS):
+        awaits_response = has_application_check(proxy) or _lines_with(proxy, _DIALOGUE_KEYWORDS)
+        timeout = SLOW_CHECK_TIMEOUT if awaits_response else CHECK_TIMEOUT
         options.append(Option(("timeout", "check"), (timeout,)))
-    options += (RETRIES, REDISPATCH)
+    options.append(RETRIES)
+    if not _pins_requests(proxy):
+        options.append(REDISPATCH)
     if proxy.is_http:
         options.append(RETRY_ON)
     has_own_keepalive = any(proxy.find(*words) for words in _KEEPALIVE_CHOICES)
-    # Closing a connection early helps only if its request is then retried.
-    if _repeats_requests(proxy) and not has_own_keepalive:
+    if proxy.is_http and not forbids_failover(proxy) and not has_own_keepalive:
         options.append(KEEPALIVE)
     return options
 
 
-def _tolerance_lines(proxy: Proxy) -> list[Line]:
-    """Return the operator's ``default-server`` lines that decide when a server is marked DOWN or UP."""
-    default_servers = (line for line in proxy.effective_lines if line.words[0] == "default-server")
-    return [line for line in default_servers if _TOLERANCE_KEYWORDS & server_options(line.words[1:]).keys()]
+def _pins_requests(proxy: Proxy) -> bool:
+    """Return whether the operator wants requests to stay with their server even if that server is down."""
+    return proxy.has_option("persist") or proxy.find("force-persist") is not None
 
 
-def _has_own_interval(proxy: Proxy) -> bool:
-    """Return whether the operator has set the check interval for any server of `proxy`."""
+def _lines_with(proxy: Proxy, keywords: Set[str]) -> list[Line]:
+    """Return the operator's lines that give a server of `proxy` one of the options in `keywords`."""
     static_servers = (line for line in proxy.section.lines if line.words[0] == "server")
-    has_static_interval = any("inter" in server_options(line.words[3:]) for line in static_servers)
-    return has_static_interval or "inter" in proxy.server_keywords()
+    found = []
+    for line in (*proxy.effective_lines, *static_servers):
+        start = _FIRST_OPTION.get(line.words[0])
+        if start is not None and not keywords.isdisjoint(server_options(line.words[start:])):
+            found.append(line)
+    return found
 
 
 def _describe(line: Line) -> str:
