@@ -48,6 +48,12 @@ def start_host(site):
     return host
 
 
+def have_both_passed(balancer):
+    """A server is also UP before its first check, when the application may not listen yet."""
+    has_results = balancer.ask_haproxy("show stat").count("L7OK") == 2
+    return has_results and balancer.servers() == {"web-1": "UP", "first": "UP"}
+
+
 def name_behind(session):
     session.request("GET", "/name")
     return session.getresponse().read().decode()
@@ -69,7 +75,8 @@ def run_faults(folder, options):
         config = CONFIG.replace("OPTIONS", options) + PLAIN.replace("HOST", f"{site.block}.11")
         balancer = site.add_balancer(flags={"backend": "web"}, config=config)
         host = start_host(site)
-        eventually(lambda: balancer.servers() == {"web-1": "UP", "first": "UP"}, TIMEOUT, balancer.status)
+        eventually(lambda: "configuration deployed" in balancer.log(), TIMEOUT, balancer.status)
+        eventually(lambda: have_both_passed(balancer), TIMEOUT, balancer.status)
         sessions = []
         for port in (MANAGED_PORT, PLAIN_PORT):
             session = HTTPConnection(balancer.address, port, timeout=TIMEOUT)
