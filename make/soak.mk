@@ -47,6 +47,7 @@ soak-seeds:
 
 soak-haproxy:
 	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
+	PATH="$$PWD/.haproxy/3.4:$$PATH" $(SOAK) -m 'soak or system' tests/e2e/traffic/test_faults.py tests/e2e/lb/test_tcp_sessions.py
 
 fuzz: $(VENV)/ready  ## long: random bytes for every reader of bytes and files, FUZZ_SECONDS (60) for each
 	$(BIN)/pip install -q --require-hashes -r requirements/fuzz.lock

@@ -207,6 +207,18 @@ class Host(Member):
         """Make Django respond to this share of the requests with 500. Health checks still pass."""
         (self.folder / "error-share").write_text(str(share))
 
+    def inject(self, fault: str) -> None:
+        """Give Django's pages one of the faults of `django_site`, without a restart."""
+        (self.folder / "fault.log").write_text("")
+        (self.folder / "fault").write_text(fault)
+
+    def repair(self) -> None:
+        (self.folder / "fault").unlink()
+
+    def faulty_requests(self) -> list[float]:
+        """Return the times at which requests have met the injected fault, including retried requests."""
+        return sorted(map(float, (self.folder / "fault.log").read_text().split()))
+
     def stop(self) -> None:
         with suppress(FileNotFoundError):
             self.wait_for_command()  # a command that is still running would start another gunicorn

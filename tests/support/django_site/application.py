@@ -8,6 +8,12 @@
 | answers-500 | every page raises, while /healthz passes |
 | hangs | no page responds, while /healthz passes |
 | drops-posts | a POST closes its connection without a response |
+| drops-all | every page closes its connection without a response |
+| truncates | every page closes its connection in the middle of the body |
+
+While the file ``fault`` exists, it selects the pages' fault instead of RELEASE, and the time of each request
+is appended to ``fault.log``. /broken always raises. With DATABASE set to the socket of a Redis server, the
+pages and /healthz need that server.
 
 With HTTPS_HOST set, the site has the usual production settings: it accepts only that host name, and it
 redirects requests that did not arrive over HTTPS. While the file ``error-share`` exists, the share of pages
@@ -30,6 +36,7 @@ from django.urls import path
 
 RELEASE = os.environ["RELEASE"]
 HTTPS_HOST = os.environ.get("HTTPS_HOST")
+DATABASE = os.environ.get("DATABASE")
 
 # gunicorn has opened its port by now, long before the site can respond.
 time.sleep(float(os.environ.get("IMPORT_SECONDS", "0")))
@@ -51,23 +58,57 @@ settings.configure(
 
 
 def error_share() -> float:
-    if RELEASE.startswith("answers-500"):
-        return 1.0
     with suppress(FileNotFoundError, ValueError):
         return float(Path("error-share").read_text())
     return 0.0
 
 
+def current_fault() -> str:
+    try:
+        fault = Path("fault").read_text()
+    except FileNotFoundError:
+        return RELEASE
+    with Path("fault.log").open("a") as log:
+        log.write(f"{time.time()}\n")
+    return fault
+
+
+def query_database() -> None:
+    if DATABASE is None:
+        return
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(DATABASE)
+        connection.sendall(b"INCR visits\r\n")
+        if not connection.recv(64).startswith(b":"):
+            raise ConnectionError("the database has not run the query")
+
+
 def page(request, seconds: str = "0") -> HttpResponse:
     """Respond after `seconds`, with the host's name in a header and the release as the body."""
     request.read()
-    time.sleep(3600 if RELEASE.startswith("hangs") else float(seconds))
-    if RELEASE.startswith("drops-posts") and request.method == "POST":
-        request.META["gunicorn.socket"].shutdown(socket.SHUT_RDWR)
-    if random.SystemRandom().random() < error_share():
+    query_database()
+    fault, connection = current_fault(), request.META["gunicorn.socket"]
+    time.sleep(float(seconds))
+    if fault.startswith("hangs"):
+        connection.recv(1)  # returns when the load balancer gives up
+    if fault.startswith("truncates"):
+        connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 40000\r\n\r\n" + b"x" * 20_000)
+    is_dropped_post = fault.startswith("drops-posts") and request.method == "POST"
+    if is_dropped_post or fault.startswith(("hangs", "truncates", "drops-all")):
+        connection.shutdown(socket.SHUT_RDWR)
+    if fault.startswith("answers-500") or random.SystemRandom().random() < error_share():
         raise RuntimeError("this page fails")
     return HttpResponse(RELEASE, headers={"X-Server": os.environ["HOST_NAME"]})
 
 
-urlpatterns = [path("healthz", lambda _request: HttpResponse("ok")), path("", page), path("<seconds>", page)]
+def health(_request) -> HttpResponse:
+    query_database()
+    return HttpResponse("ok")
+
+
+def broken(_request) -> HttpResponse:
+    raise RuntimeError("this page fails on every host")
+
+
+urlpatterns = [path("healthz", health), path("broken", broken), path("", page), path("<seconds>", page)]
 application = get_wsgi_application()

@@ -1,0 +1,174 @@
+"""``python -m benchmarks.faults``: measure what an application's faults cost, beside HAProxy and nginx.
+
+Each cell of the table has its own site: four Django hosts, two load balancers and a Redis server, which the
+health check queries. Plain HAProxy runs the haproxy.cfg that gossip-lb has generated, without gossip-lb.
+"""
+
+import argparse
+import os
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from itertools import pairwise, product
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.e2e.traffic.shop import BROKEN, FAULTS, HOSTS, LONG_OUTAGE, SHORT_OUTAGE, Shop, open_shop
+from tests.support.load import HTTP_PORT, Exchange
+from tests.support.paths import ROOT
+from tests.support.site import APPLICATION_PORT, Site
+from tests.support.waiting import accepts_connections, eventually
+
+OUTAGES = {"short-outage": SHORT_OUTAGE, "long-outage": LONG_OUTAGE}
+CASES = (*FAULTS, "broken-url", *OUTAGES)
+BALANCERS = ("gossip-lb", "haproxy", "nginx")
+RATE = 100
+WARM_UP_REQUESTS = 3 * RATE
+BROKEN_SHARE = 0.2
+CLIENT_TIMEOUT = 5.0
+MIN_ABSENCE = 1.0
+"""A host is out once it gets no request for this many seconds. In rotation, it gets 25 in each second."""
+NGINX = """daemon off; master_process off; pid nginx.pid; events {{ worker_connections 1000; }}
+http {{
+    access_log off;
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    upstream web {{ {servers} }}
+    server {{
+        listen {listen};
+        location / {{
+            proxy_pass http://web;
+            proxy_next_upstream error timeout http_500;
+            proxy_read_timeout 30s;  # like the generated `timeout server`
+        }}
+    }}
+}}
+"""
+
+
+class Cell(NamedTuple):
+    """One measurement. `version` names a directory in ``.haproxy``, or is "" for the distribution's."""
+
+    case: str
+    balancer: str
+    version: str
+
+
+def remove_gossip(site: Site) -> None:
+    """Leave only the applications and HAProxy running."""
+    for member in (*site.balancers, *site.hosts):
+        member.kill_daemon()
+
+
+def replace_haproxy_with_nginx(site: Site) -> None:
+    """Run nginx on the address of each load balancer."""
+    servers = " ".join(f"server {host.address}:{APPLICATION_PORT} max_fails=3;" for host in site.hosts)
+    for balancer in site.balancers:
+        balancer.kill_haproxy()
+        eventually(lambda address=balancer.address: not accepts_connections(address, HTTP_PORT))
+        config = NGINX.format(servers=servers, listen=f"{balancer.address}:{HTTP_PORT}")
+        (balancer.folder / "nginx.conf").write_text(config)
+        balancer.spawn(["nginx", "-e", "stderr", "-p", str(balancer.folder), "-c", "nginx.conf"], "nginx.log")
+        eventually(partial(accepts_connections, balancer.address, HTTP_PORT), what="nginx")
+
+
+def format_failures(exchanges: list[Exchange]) -> str:
+    """Return the number and the share of the `exchanges` that have failed."""
+    failed = sum(bool(exchange.problem) for exchange in exchanges)
+    return f"{failed:,} of {len(exchanges):,} ({failed / len(exchanges):.2%})"
+
+
+def measure_failing_host(shop: Shop, fault: str, seconds: float) -> str:
+    """Give one host `fault` for `seconds`."""
+    host = shop.site.hosts[0]
+    with shop.load(RATE, timeout=CLIENT_TIMEOUT) as load:
+        load.wait_for(WARM_UP_REQUESTS)
+        began = time.time()
+        host.inject(fault)
+        time.sleep(seconds)
+        ended = time.time()
+    arrivals = pairwise([*host.faulty_requests(), ended])
+    absences = [last - began for last, following in arrivals if following - last >= MIN_ABSENCE]
+    out = f"out after {absences[0]:.1f} s" if absences else "never out"
+    return f"{out}; {format_failures([each for each in load.exchanges if each.sent >= began])} failed"
+
+
+def measure_broken_url(shop: Shop, seconds: float) -> str:
+    """Send a share of the requests to a URL that fails on every host."""
+    with shop.load(RATE, broken_share=BROKEN_SHARE, timeout=CLIENT_TIMEOUT) as load:
+        time.sleep(seconds)
+    return f"{format_failures([each for each in load.exchanges if each.kind != BROKEN])} good requests failed"
+
+
+def measure_outage(shop: Shop, seconds: float) -> str:
+    """Stop the database during the rollout of a bad release."""
+    release = "answers-500"
+    with shop.load(RATE, timeout=CLIENT_TIMEOUT) as load:
+        load.wait_for(WARM_UP_REQUESTS)
+        outage = shop.roll_out_with_outage(load, release, seconds)
+    reached = f"the bad release reached {len(shop.reached(release))} of {HOSTS} hosts"
+    return f"served {outage.recovery:.1f} s after an outage of {seconds} s; {reached}"
+
+
+def measure(cell: Cell, seconds: float) -> str:
+    """Return the table's row for `cell`. This changes the PATH, so each cell needs its own process."""
+    folders = ROOT / ".haproxy" / cell.version, os.environ["PATH"], *ROOT.glob(".peers/usr/*bin")
+    os.environ["PATH"] = os.pathsep.join(map(str, folders))
+    with tempfile.TemporaryDirectory() as folder, open_shop(Path(folder)) as shop:
+        version = shop.site.balancers[0].ask_haproxy("show version").strip().partition("-")[0]
+        if cell.balancer != "gossip-lb":
+            remove_gossip(shop.site)
+        if cell.balancer == "nginx":
+            replace_haproxy_with_nginx(shop.site)
+            version = ""
+        idle_before, began = idle_seconds(), time.monotonic()
+        if cell.case in FAULTS:
+            result = measure_failing_host(shop, cell.case, seconds)
+        elif cell.case in OUTAGES:
+            result = measure_outage(shop, OUTAGES[cell.case])
+        else:
+            result = measure_broken_url(shop, seconds)
+        idle_cores = (idle_seconds() - idle_before) / (time.monotonic() - began)
+    return f"| {cell.case} | {cell.balancer} | {version} | {result} | {idle_cores:.1f} |"
+
+
+def idle_seconds() -> float:
+    """Return the idle time of all cores since the machine started."""
+    return float(Path("/proc/uptime").read_text().split()[1])
+
+
+def select_cells(cases: list[str], balancers: list[str], versions: list[str]) -> Iterator[Cell]:
+    """Yield the combinations that exist: only gossip-lb has rollouts, and nginx needs no HAProxy."""
+    for case, balancer in product(cases, balancers):
+        if case in OUTAGES and balancer != "gossip-lb":
+            continue
+        for version in [""] if balancer == "nginx" else versions:
+            yield Cell(case, balancer, "" if version == "default" else version)
+
+
+def main() -> None:
+    """Print a row for each selected cell."""
+    versions = ["default", *sorted(path.parent.name for path in ROOT.glob(".haproxy/*/haproxy"))]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=CASES)
+    parser.add_argument("--balancers", nargs="+", choices=BALANCERS, default=BALANCERS)
+    parser.add_argument(
+        "--haproxy",
+        nargs="+",
+        choices=versions,
+        default=["default"],
+        help="`make .haproxy/3.4/haproxy` adds a version",
+    )
+    parser.add_argument("--seconds", type=float, default=120, help="of each fault [default: %(default)s]")
+    parser.add_argument("--jobs", type=int, default=4, help="cells that run at once [default: %(default)s]")
+    options = parser.parse_args()
+    cells = select_cells(options.cases, options.balancers, options.haproxy)
+    print("| case | load balancer | HAProxy | result | idle cores |\n|---|---|---|---|--:|", flush=True)
+    with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
+        for row in pool.map(partial(measure, seconds=options.seconds), cells):
+            print(row, flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,124 @@
+"""A host that fails alone leaves rotation, and a fault that all hosts share does no further harm."""
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.traffic.shop import (
+    BROKEN,
+    FAULTS,
+    HOSTS,
+    LONG_OUTAGE,
+    MAX_UNAVAILABLE,
+    ROLLOUT_TIMEOUT,
+    SHORT_OUTAGE,
+    Shop,
+    open_shop,
+)
+from tests.support.site import TIMEOUT, Balancer, Host
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.needs("redis-server"), pytest.mark.timeout(900)]
+soak, system = pytest.mark.soak, pytest.mark.system
+
+RATE = 50
+ROLLOUTS = 20
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    with open_shop(tmp_path) as opened:
+        yield opened
+
+
+def ever_ejected(shop: Shop, balancer: Balancer) -> set[Host]:
+    lines = [line for line in balancer.log().splitlines() if "ejected" in line]
+    return {host for host in shop.site.hosts if any(host.name in line for line in lines)}
+
+
+def wait_for_ejection(balancer: Balancer, host: Host) -> None:
+    def is_ejected() -> bool:
+        return host.address not in balancer.in_rotation() and "ejected" in balancer.status()
+
+    eventually(is_ejected, 2 * TIMEOUT, balancer.status)
+
+
+@pytest.mark.parametrize(
+    "fault", [pytest.param(fault, marks=system if fault == "answers-500" else soak) for fault in FAULTS]
+)
+def test_failing_host_is_ejected_and_returns_after_its_repair(shop: Shop, fault: str) -> None:
+    host = shop.site.hosts[0]
+    with shop.load(RATE) as load:
+        load.wait_for(RATE)
+        host.inject(fault)
+        for balancer in shop.site.balancers:
+            wait_for_ejection(balancer, host)
+        host.repair()
+        shop.wait_until_served(load, time.time(), host)
+        shop.site.wait_until_idle()
+        assert not any(exchange.problem for exchange in load.wait_for(RATE))
+    for balancer in shop.site.balancers:
+        assert ever_ejected(shop, balancer) == {host}
+
+
+@soak
+@pytest.mark.parametrize("afterwards", ["restarts", "stays-dead"])
+def test_ejected_host_returns_although_gossip_lb_is_killed(shop: Shop, afterwards: str) -> None:
+    host = shop.site.hosts[0]
+    with shop.load(RATE) as load:
+        host.inject("answers-500")
+        for balancer in shop.site.balancers:
+            wait_for_ejection(balancer, host)
+            balancer.kill_daemon()
+        host.repair()
+        if afterwards == "restarts":
+            for balancer in shop.site.balancers:
+                balancer.start_daemon()
+        shop.wait_until_served(load, time.time(), host)
+        assert not any(exchange.problem for exchange in load.wait_for(RATE))
+
+
+@pytest.mark.parametrize(
+    ("release", "seconds"),
+    [
+        pytest.param("answers-500", SHORT_OUTAGE, marks=system),
+        pytest.param("answers-500", LONG_OUTAGE, marks=soak),
+        pytest.param("crashes", SHORT_OUTAGE, marks=soak),
+        pytest.param("crashes", LONG_OUTAGE, marks=soak),
+    ],
+)
+def test_database_outage_does_not_spread_a_bad_release(shop: Shop, release: str, seconds: int) -> None:
+    with shop.load(RATE) as load:
+        outage = shop.roll_out_with_outage(load, release, seconds)
+        assert len(shop.reached(release)) == MAX_UNAVAILABLE, shop.report(release)
+        assert outage.exit_codes == [124] * HOSTS, shop.report(release)
+        bad_hosts = {host.name for host in shop.reached(release)}
+        eventually(lambda: shop.site.hosts_out() == bad_hosts, TIMEOUT, lambda: shop.report(release))
+        assert not any(exchange.problem for exchange in load.wait_for(RATE))
+
+
+@soak
+@pytest.mark.parametrize("seconds", [SHORT_OUTAGE, LONG_OUTAGE])
+def test_site_recovers_from_a_database_outage_during_a_good_rollout(shop: Shop, show, seconds: int) -> None:
+    with shop.load(RATE) as load:
+        outage = shop.roll_out_with_outage(load, "good", seconds)
+        show(outage)
+        assert outage.reached_meanwhile == MAX_UNAVAILABLE, shop.report("good")
+        eventually(lambda: len(shop.site.hosts_out()) <= MAX_UNAVAILABLE, what=lambda: shop.report("good"))
+        assert not any(exchange.problem for exchange in load.wait_for(RATE))
+
+
+@soak
+@pytest.mark.timeout(1800)
+def test_url_that_is_broken_on_all_hosts_fails_no_other_request_and_no_rollout(shop: Shop, show) -> None:
+    with shop.load(RATE, broken_share=0.2) as load:
+        load.wait_for(10 * RATE)
+        for number in range(ROLLOUTS):
+            release = f"v{number}"
+            codes = [deploy.wait(ROLLOUT_TIMEOUT) for deploy in shop.start_rollout(release, "--soak=2s")]
+            assert codes == [0] * HOSTS, shop.report(release)
+    show(load)
+    assert {exchange.kind for exchange in load.failures} == {BROKEN}
+    assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)
