@@ -150,12 +150,13 @@ class StatusReporter:
     async def read(self) -> BalancerStatus:
         """Return the status."""
         view, error = await self._view()
-        decisions, clock = self._controller.decisions, WallClock(trio.current_time(), time.time())
+        snapshot = self._snapshot(view)
+        decisions, clock = snapshot.decisions, WallClock(trio.current_time(), time.time())
         backends = await self._backends(view)
         rows = self._rows(view, backends)
         planned = await offload(len(view.servers), rows.all_servers)
         servers = await collect_in_batches(map(rows.row, planned))
-        releases, stopped = await self._releases(view)
+        releases, stopped = await self._releases(snapshot)
         severity, text = NO_STATISTICS if error else headline(backends, self._other_problems(stopped))
         has_begun = bool(view.servers or self._controller.state)
         return replace(
@@ -186,8 +187,9 @@ class StatusReporter:
     async def collect(self) -> list[Family]:
         """Return the metrics."""
         view, _ = await self._view()
+        snapshot = self._snapshot(view)
         backends = await self._backends(view)
-        releases, stopped = await self._releases(view)
+        releases, stopped = await self._releases(snapshot)
         families = backend_metrics(backends) + release_metrics(backends, releases, stopped)
         await trio.lowlevel.checkpoint()
         now, names = trio.current_time(), set(self._backend_names())
@@ -285,14 +287,15 @@ class StatusReporter:
                 self._asked.send_nowait(query)
 
     async def _health_lines(self, query: IncomingQuery) -> list[HealthLine]:
-        view = self._observer.latest
-        if view.identity is None:
+        if self._observer.latest.identity is None:
             return [NO_STATISTICS]
+        view = self._observer.last_reading
+        snapshot = self._snapshot(view)
         backends = await self._backends(view)
         if query.name == HOST_HEALTH:
             servers, rows = self._controller.decisions.plan.servers, self._rows(view, backends)
             return [rows.line(each) for each in servers if each.member == query.source_node]
-        releases, stopped = await self._releases(view)
+        releases, stopped = await self._releases(snapshot)
         return [
             *(backend.line for backend in backends),
             *self._other_problems(stopped),
@@ -327,6 +330,7 @@ class StatusReporter:
             snapshot.record_releases(backend)
 
     def _snapshot(self, view: WorkerView) -> Snapshot:
+        """Combine the newest `view` with the holds. An older view shows a finished deploy as an outage."""
         decisions, rates = self._controller.decisions, self._observer.error_rates
         return Snapshot(decisions, view.servers, rates, self.releases, trio.current_time())
 
@@ -383,14 +387,13 @@ class StatusReporter:
         retired = self._sources.retired()
         return [each for each in backends if each.name not in retired or each.serving or each.is_failing]
 
-    async def _releases(self, view: WorkerView) -> tuple[list[BackendReleases], list[StoppedRelease]]:
+    async def _releases(self, snapshot: Snapshot) -> tuple[list[BackendReleases], list[StoppedRelease]]:
         """Return the named releases of each backend, and the releases whose deploys are rejected."""
-        decisions = self._controller.decisions
+        decisions = snapshot.decisions
         releases = await offload(len(decisions.plan.servers), count_releases, decisions)
         # `releases` leaves out the hosts without servers, but those hosts can stop a release too.
         if not has_deploys(decisions):
             return releases, []
-        snapshot = self._snapshot(view)
         stopped: list[StoppedRelease] = []
         for backend in self._backend_names():
             await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds

@@ -89,6 +89,11 @@ class WorkerObserver:
         self._polling = trio.Lock()  # the task that has waited longest polls for all
         self._pause = trio.CancelScope()
 
+    @property
+    def last_reading(self) -> WorkerView:
+        """The last reading that succeeded. During a deploy, it is newer than the last poll."""
+        return self._view
+
     async def view(
         self, *, newer_than: float | None = None, backends: Collection[str] | None = None
     ) -> WorkerView:

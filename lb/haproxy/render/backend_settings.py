@@ -3,6 +3,7 @@
 import re
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.drain.turns import parse_max_unavailable
 from gossip.errors import ConfigError
@@ -42,8 +43,8 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_tunnel: str | None = None
     timeout_check: str | None = None
     lines: tuple[str, ...] = ()
-    max_unavailable: int | str | None = None  # limits deploys, and does not appear in haproxy.cfg
-    eject: bool | None = None  # by default whether gossip-lb generates the backend; not in haproxy.cfg either
+    max_unavailable: int | str | None = None
+    eject: bool | None = None  # by default whether gossip-lb generates the backend
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -100,9 +101,14 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         return {name: value for name in TIMEOUTS if (value := getattr(self, f"timeout_{name}")) is not None}
 
     @property
+    def for_haproxy(self) -> "BackendSettings":
+        """The settings that must be written into haproxy.cfg. gossip-lb itself applies the others."""
+        return replace(self, max_unavailable=None, eject=None)
+
+    @property
     def affects_haproxy(self) -> bool:
         """Whether any of the settings must be written into haproxy.cfg."""
-        return self != BackendSettings(max_unavailable=self.max_unavailable, eject=self.eject)
+        return self.for_haproxy != BackendSettings()
 
 
 def max_unavailable_text(value: object) -> str:

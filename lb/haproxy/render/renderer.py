@@ -474,7 +474,7 @@ def _check_support(config: RenderConfig, template: str) -> None:
     needed += [pair for pair in general.items() if getattr(config, pair[0]) != getattr(DEFAULTS, pair[0])]
     for name, settings in config.backend.items():
         # gossip-lb may have derived the check's headers, so the operator may never have set them.
-        own = replace(settings, max_unavailable=None, health_check_host=None, health_check_https=None)
+        own = replace(settings.for_haproxy, health_check_host=None, health_check_https=None)
         needed += [
             (f"{key} in [lb.backend.{name}]", _VARIABLE_OF.get(key, f"backend.{key}"))
             for key in to_builtins(own)

@@ -81,6 +81,16 @@ def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tm
         assert " web-2 " not in (active.folder / ".lb.state").read_text()
 
 
+def test_the_status_is_ok_as_soon_as_a_deploy_has_ended(tmp_path):
+    with Site(tmp_path) as site:
+        site.add_balancer()
+        site.add_host(application=STATIC)
+        host = site.add_host()
+        site.wait_until_idle()
+        assert host.deploy("v2", "--release=v2").wait(TIMEOUT) == 0
+        assert host.gossip("status").stdout.startswith("OK: web: 2 of 2 servers healthy\n")
+
+
 def test_a_service_whose_route_was_removed_raises_no_alarm(tmp_path):
     routes = '[lb.routes]\n"*" = "web"\n'
     with Site(tmp_path) as site:
