@@ -1,19 +1,16 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-dense bench-guard bench-accept bench-lb papers
+.PHONY: bench bench-guard bench-accept bench-lb papers
 
-bench bench-dense bench-guard: $(VENV)/ready peers
-bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (10 min, idle machine)
+bench bench-guard bench-accept: $(VENV)/ready peers
+bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (13 min, idle machine)
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
-bench-dense:  ## the same with up to 300 agents on this machine (15 min, at most 25)
-	$(BIN)/python -m benchmarks.comparison $@ --minutes 25
+bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (90 s, idle machine)
+	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
-bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (3 min)
-	$(BIN)/python -m benchmarks.comparison $@
-
-bench-accept: $(VENV)/ready peers  ## make today's ratios the baseline
-	$(BIN)/python -m benchmarks.comparison bench-guard --accept
+bench-accept:  ## make today's ratios the baseline
+	$(BIN)/python -m benchmarks.comparison bench-guard --accept $(ARGS)
 
 TRAEFIK := 3.7.1
 

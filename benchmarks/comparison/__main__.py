@@ -1,10 +1,11 @@
-"""Run each trial with our agent and with Serf, print the results, and update the results page.
+"""Run each trial with our programs and with Serf, store the results, and publish them.
 
-    python -m benchmarks.comparison                  # same as `make bench`; takes about 10 minutes
-    python -m benchmarks.comparison --kept           # publish the previous run's samples without measuring
-    python -m benchmarks.comparison --only event,leave --agents 16,32    # prints, but publishes nothing
+    python -m benchmarks.comparison                     # same as `make bench`
+    python -m benchmarks.comparison --only crowd-2      # repeat one trial, and publish it with the others
+    python -m benchmarks.comparison --kept              # publish the stored results without measuring
+    python -m benchmarks.comparison --only haproxy --agents 8    # an experiment, which publishes nothing
 
-This needs `serf` on the PATH, and permission to create network namespaces.
+This needs `serf`, `haproxy` and `iptables` on the PATH, and permission to create network namespaces.
 """
 
 import argparse
@@ -13,65 +14,76 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from types import FrameType
 
 from benchmarks.comparison import baseline, page
-from benchmarks.comparison.actions import ACTS
 from benchmarks.comparison.cluster import MAX_AGENTS, TrialFailedError
 from benchmarks.comparison.contender import OURS, SERF, Contender
-from benchmarks.comparison.figures import FIGURES
 from benchmarks.comparison.namespace import isolating_command
 from benchmarks.comparison.picture import picture
-from benchmarks.comparison.plans import ONE, PLANS, Turn, select
-from benchmarks.comparison.results import ROOT, Origin, Results
-from benchmarks.comparison.trial import Sample, Trial
+from benchmarks.comparison.plans import PLANS, Plan, select
+from benchmarks.comparison.results import ROOT, Origin, Results, TrialResult
+from benchmarks.comparison.trial import Trial
+from gossip.errors import ConfigError
 
-MINUTES = 14.5
-"""Default time limit. A trial that is expected to exceed it is skipped, and one that does is aborted."""
+MINUTES = 13.0
+TRIAL_LIMIT = 300.0
+"""Seconds for one program in one trial, so that a hung trial leaves time for the others."""
+MIN_AGENTS = 4
+"""A suspicion needs other members to confirm it."""
 SAMPLE_DIRECTORY = ROOT / "build"
 
 
 class Run:
-    """Runs trials within a time limit. Each sample is printed immediately and added to `results`."""
+    """Runs trials within a time limit, and stores each result in `directory`."""
 
-    def __init__(self, results: Results, isolate: Sequence[str], minutes: float) -> None:
-        self.failed = 0  # number of failed trials
-        self._results = results
-        self._isolate = isolate
-        self._began = time.monotonic()
-        self._seconds = minutes * 60.0
+    def __init__(self, directory: Path, peer: Contender, minutes: float) -> None:
+        """Raise `ConfigError` if this machine cannot run trials."""
+        for program in (peer.program, "haproxy", "iptables"):
+            if shutil.which(program) is None:
+                raise ConfigError(f"{program} is not on the PATH ('make bench' provides Serf and HAProxy)")
+        self._isolate = isolating_command()
+        if not self._isolate:
+            raise ConfigError("cannot create network namespaces: run as root")
+        self._directory = directory
+        self._peer = peer
+        self._deadline = time.monotonic() + minutes * 60.0
 
-    def measure(self, plan: Sequence[Turn], peer: Contender) -> None:
-        """Run the trials of `plan`, skipping those that do not fit into the remaining time."""
-        for _ in ONE.trial.run(OURS, self._isolate, self._seconds):
-            pass  # warm up the bytecode cache and the disk cache
-        took = dict.fromkeys(plan, 0.0)
-        for each in plan:
-            start = self._elapsed()
-            if start + took[each] > self._seconds:
-                print(f"no time left for {each.trial}", flush=True)
-                continue
-            self._run_trial(each.trial, "ours", OURS)
-            if not each.only_ours:
-                self._run_trial(each.trial, self._results.peer, peer)
-            took[each] = self._elapsed() - start
+    def measure(self, plan: Plan) -> list[str]:
+        """Run all trials of `plan`, and return the names of those that failed."""
+        origin = Origin.here()
+        failed = []
+        for name, trial in plan.items():
+            result = TrialResult(name, origin, trial.agents)
+            try:
+                has_ours = self._collect(name, trial, OURS, result.ours)
+                has_peer = self._collect(name, trial, self._peer, result.peer)
+                result.is_complete = has_ours and has_peer
+            finally:
+                result.store(self._directory)
+            if not result.is_complete:
+                failed.append(name)
+        return failed
 
-    def _run_trial(self, trial: Trial, name: str, contender: Contender) -> None:
+    def _collect(
+        self, name: str, trial: Trial, contender: Contender, samples: dict[str, list[float]]
+    ) -> bool:
+        """Add the samples of one program to `samples`, and return whether its trial finished."""
+        began = time.monotonic()
+        print(f"{name}, {Path(contender.program).name}: ", end="", flush=True)
+        limit = min(TRIAL_LIMIT, self._deadline - began)
+        if limit <= 0:
+            print("no time left")
+            return False
         try:
-            for sample in trial.run(contender, self._isolate, self._seconds - self._elapsed()):
-                self._results.add(name, sample)
-                self._show(name, sample)
+            for figure, value in trial.run(contender, self._isolate, limit):
+                samples.setdefault(figure, []).append(value)
         except TrialFailedError as error:
-            self.failed += 1
-            print(f"{self._elapsed():4.0f} s  {name}: {error}", flush=True)
-
-    def _show(self, name: str, sample: Sample) -> None:
-        figure = FIGURES[sample.figure]
-        text = f"{figure.label}: {figure.unit.text(sample.value)} {figure.unit.name}"
-        print(f"{self._elapsed():4.0f} s  {name}, {sample.agents}: {text}", flush=True)
-
-    def _elapsed(self) -> float:
-        return time.monotonic() - self._began
+            print(error)
+            return False
+        print(f"took {time.monotonic() - began:.0f} s")
+        return True
 
 
 def stop_on_signals() -> None:
@@ -84,88 +96,82 @@ def stop_on_signals() -> None:
     signal.signal(signal.SIGINT, stop)
 
 
-def parse_arguments(arguments: Sequence[str]) -> tuple[argparse.Namespace, Sequence[Turn]]:
-    """Return the parsed arguments and the plan that they select. Exit with code 2 on a usage error."""
+def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
+    """Return the options. Raise `ConfigError` if they are out of range or contradict each other."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.comparison", description="compare with Serf")
     parser.add_argument("plan", nargs="?", default="bench", choices=PLANS, help="a make target [bench]")
-    parser.add_argument("--kept", action="store_true", help="reuse the previous run's samples")
+    parser.add_argument("--only", help=f"repeat only some trials, such as {','.join(PLANS['bench'])}")
+    parser.add_argument("--kept", action="store_true", help="use the stored results, and measure nothing")
     parser.add_argument("--accept", action="store_true", help="bench-guard: save the ratios as the baseline")
-    parser.add_argument("--only", type=_acts, default=(), help=f"measure only some of: {','.join(ACTS)}")
-    parser.add_argument("--agents", type=_sizes, default=(), help="use these cluster sizes, such as 16,32")
-    parser.add_argument("--trials", type=int, default=1, help="how often to run each trial [1]")
-    parser.add_argument(
-        "--against", default=SERF.program, help="the program to compare with, instead of serf"
-    )
-    parser.add_argument("--minutes", type=float, default=MINUTES, help=f"time limit in minutes [{MINUTES}]")
+    parser.add_argument("--agents", type=int, help="experiment with another cluster size")
+    parser.add_argument("--against", help="experiment with another `gossip` program in place of Serf")
+    parser.add_argument("--minutes", type=float, default=MINUTES, help=f"the time limit [{MINUTES:g}]")
     options = parser.parse_args(arguments)
-    if not options.kept and shutil.which(options.against) is None:
-        parser.error(f"{options.against} is not installed (serf in Debian: apt-get install serf)")
-    plan = select(PLANS[options.plan], options.only, options.agents)
-    if not plan:
-        parser.error(f"{options.plan} does not measure {','.join(options.only)}")
-    return options, plan * options.trials
+    options.is_experiment = options.agents is not None or options.against is not None
+    if options.agents is not None and not MIN_AGENTS <= options.agents <= MAX_AGENTS:
+        raise ConfigError(f"--agents must be from {MIN_AGENTS} to {MAX_AGENTS}, not {options.agents}")
+    if not options.minutes > 0:
+        raise ConfigError(f"--minutes must be more than 0, not {options.minutes:g}")
+    if options.accept and (options.plan != "bench-guard" or options.is_experiment):
+        raise ConfigError("--accept works only for bench-guard, without --agents and --against")
+    return options
 
 
-def _acts(text: str) -> list[str]:
-    if unknown := set(text.split(",")) - set(ACTS):
-        raise argparse.ArgumentTypeError(f"unknown: {','.join(unknown)}; choose from {','.join(ACTS)}")
-    return text.split(",")
+def compare(options: argparse.Namespace) -> list[str]:
+    """Measure, print and publish as `options` say. Return a line for each problem."""
+    plan = select(PLANS[options.plan], options.only.split(",") if options.only else (), options.agents)
+    directory = SAMPLE_DIRECTORY / ("bench-experiment" if options.is_experiment else options.plan)
+    peer = Contender(options.against) if options.against else SERF
+    failed: list[str] = []
+    if not options.kept:
+        run = Run(directory, peer, options.minutes)
+        if options.is_experiment or not options.only:
+            _set_aside(directory)
+        failed = run.measure(plan)
+    elif not directory.exists():
+        raise ConfigError(f"{directory} has no stored results: leave out --kept")
+    results = Results(directory, plan if options.is_experiment else PLANS[options.plan])
+    print("", results.origin, "", page.tables(results, "Serf" if peer.is_serf else "other"), sep="\n")
+    problems = []
+    if unfinished := sorted({*failed, *results.incomplete}):
+        problems.append(f"some trials did not finish: repeat them with --only {','.join(unfinished)}")
+    if results.rows and not options.is_experiment:
+        problems += _publish(options, results)
+    return problems
 
 
-def _sizes(text: str) -> list[int]:
-    if not all(size.isdecimal() and 0 < int(size) <= MAX_AGENTS for size in text.split(",")):
-        raise argparse.ArgumentTypeError(f"expected numbers from 1 to {MAX_AGENTS}, not {text!r}")
-    return [int(size) for size in text.split(",")]
+def _set_aside(directory: Path) -> None:
+    """Rename the results of the previous run, so that they do not mix with a new run."""
+    if directory.exists():
+        previous = directory.with_suffix(".previous")
+        shutil.rmtree(previous, ignore_errors=True)
+        directory.rename(previous)
+
+
+def _publish(options: argparse.Namespace, results: Results) -> list[str]:
+    """Write the page and the picture, or check or write the baseline. Return a line for each problem."""
+    if options.plan == "bench":
+        page.write(results)
+        page.PICTURE.write_text(picture(results))
+        return []
+    is_usable = not results.incomplete and not baseline.unmeasured(results)
+    if options.accept and is_usable:
+        baseline.write(results)
+    return list(baseline.worse(results))
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the benchmark and return the exit code.
-
-    The code is 0 on success, 1 if a trial failed or a ratio is worse than the baseline, and 2 if the
-    benchmark cannot run.
-    """
-    options, plan = parse_arguments(arguments)
-    is_whole_plan = not options.only and not options.agents
-    file, failed = SAMPLE_DIRECTORY / f"{options.plan if is_whole_plan else 'trials'}.jsonl", 0
-    if options.kept:
-        results = Results.kept(file)
-    else:
-        isolate = isolating_command()
-        if not isolate:
-            print("cannot create network namespaces: run as root", file=sys.stderr)
-            return 2
-        command = f"make {options.plan}" if is_whole_plan else "python -m benchmarks.comparison"
-        peer = Contender(options.against)
-        results = Results(Origin.here(), "Serf" if peer.is_serf else "other", file)
-        stop_on_signals()
-        run = Run(results, isolate, options.minutes)
-        try:
-            run.measure(plan, peer)
-        finally:
-            print("", page.text(command, results), sep="\n")
-        failed = run.failed
-    is_worse = is_whole_plan and publish(options.plan, results, accept=options.accept)
-    return 1 if is_worse or failed else 0
-
-
-def publish(plan: str, results: Results, *, accept: bool) -> bool:
-    """Update the results page or the baseline, or compare with the baseline, depending on `plan`.
-
-    Return True if a ratio is worse than the baseline.
-    """
-    if plan == "bench-guard":
-        if accept:
-            baseline.write(results)
-            return False
-        lines = list(baseline.worse(results))
-        print("\n".join(lines) or "no ratio is worse than the baseline")
-        return bool(lines)
-    if results.peer == "Serf":
-        page.write(f"make {plan}", results)
-        if plan == "bench":
-            page.PICTURE.write_text(picture(results))
-    return False
+    """Return 0 on success, 1 if a trial failed or a ratio exceeds its limit, and 2 if nothing can run."""
+    try:
+        problems = compare(parse_arguments(arguments))
+    except ConfigError as error:
+        print(error, file=sys.stderr)
+        return 2
+    for problem in problems:
+        print(problem)
+    return 1 if problems else 0
 
 
 if __name__ == "__main__":
+    stop_on_signals()
     sys.exit(main(sys.argv[1:]))

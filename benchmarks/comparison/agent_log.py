@@ -25,7 +25,7 @@ class AgentLog:
         """The member name from each failure that the agent has logged."""
         self._contender = contender
         self._name = name
-        self._since: dict[tuple[str, str], float] = {}
+        self._times: dict[tuple[str, str], list[float]] = {}
         self._last_lines: deque[bytes] = deque(maxlen=REMEMBERED_LINES)
         self._thread = threading.Thread(target=self._read, args=(pipe,), daemon=True)
         self._thread.start()
@@ -35,9 +35,9 @@ class AgentLog:
         """The last lines of the log, which explain why an agent exited."""
         return b"".join(self._last_lines).decode(errors="replace").strip()
 
-    def since(self, member: str, state: str) -> float | None:
-        """Return when the agent last logged that `member` entered `state`, or None if it never did."""
-        return self._since.get((member, state))
+    def since(self, member: str, state: str, after: float = 0.0) -> float | None:
+        """Return the first time from `after` on at which the agent logged `member` as `state`, or None."""
+        return next((at for at in self._times.get((member, state), ()) if at >= after), None)
 
     def close(self) -> None:
         """Wait until the whole log has been read. Call this after the agent has exited."""
@@ -55,7 +55,7 @@ class AgentLog:
         if event is None or event[0] == self._name:
             return
         member, state = event
-        self._since[event] = now
+        self._times.setdefault(event, []).append(now)
         if (member in self.alive) != (state in {ALIVE, UPDATED}):
             self.alive ^= {member}
             self.changed_at = now

@@ -4,47 +4,51 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.comparison.figures import FIGURES
+from benchmarks.comparison.figures import NEVER
 from benchmarks.comparison.results import Results
 
 FILE = Path(__file__).with_name("baseline.toml")
-TOLERANCES = {
-    "busy": 0.3,
-    "rest": 0.2,
-    "private": 0.05,
-    "start_cpu": 0.2,
-    "start": 0.5,
-    "together": 1.0,
-    "leave": 0.5,
+FACTORS = {
+    "event_10": 3.0,
+    "join": 3.0,
+    "leave": 2.0,
+    "join_swap": 2.0,
+    "leave_swap": 1.5,
+    "rest_cpu": 1.4,
+    "busy_cpu": 1.3,
+    "private": 1.15,
+    "start": 1.5,
 }
-"""The guarded figures, and the fraction by which each may get worse. Times vary with the machine's load."""
+"""The guarded figures, and the factor by which each ratio may grow. Times of a few milliseconds vary most."""
 HEAD = """\
-# Each ratio is our agent's median divided by Serf's median in the same run. `make bench-guard` measures the
-# ratios again, and fails if one is worse by more than its tolerance (0.1 means 10 %).
-# `make bench-accept` rewrites this file and keeps the tolerances.
+# Our medians divided by Serf's in the same run. `make bench-accept` writes this file.
 # Measured {origin}.
 """
 
 
+def limits(file: Path = FILE) -> dict[str, float]:
+    """Return the highest ratio that the baseline in `file` allows for each guarded figure."""
+    ratios = tomllib.loads(file.read_text())
+    return {name: ratios[name] * factor for name, factor in FACTORS.items()}
+
+
+def unmeasured(results: Results) -> list[str]:
+    """Return the guarded figures that have no finite ratio."""
+    measured = {name for name, row in results.rows.items() if row.ratio not in (None, NEVER)}
+    return [name for name in FACTORS if name not in measured]
+
+
 def worse(results: Results, file: Path = FILE) -> Iterator[str]:
-    """Yield a message for each ratio that exceeds its baseline in `file` or was not measured."""
-    for name, entry in tomllib.loads(file.read_text()).items():
-        label, limit = FIGURES[name].label, entry["ratio"] * (1 + entry["tolerance"])
-        ratio = results.ratio(name, entry["agents"])
-        if ratio is None:
-            yield f"{label}: not measured"
-        elif ratio > limit:
-            yield f"{label}: {ratio:.2f} times Serf's, was {entry['ratio']:.2f}, at most {limit:.2f}"
+    """Yield a message for each ratio that exceeds its limit or is missing."""
+    missing = unmeasured(results)
+    for name, limit in limits(file).items():
+        if name in missing:
+            yield f"{name}: not measured, or timed out"
+        elif (ratio := results.rows[name].ratio) > limit:
+            yield f"{name}: {ratio:.3f} times Serf's, but the limit is {limit:.3f}"
 
 
 def write(results: Results, file: Path = FILE) -> None:
-    """Save the ratios in `results` as the new baseline, keeping the tolerances that `file` already has."""
-    before = tomllib.loads(file.read_text()) if file.exists() else {}
-    text = HEAD.format(origin=results.origin)
-    for name, agents in results.measured():
-        ratio = results.ratio(name, agents)
-        if name in TOLERANCES and ratio is not None:
-            tolerance = before.get(name, {}).get("tolerance", TOLERANCES[name])
-            text += f"\n[{name}]  # {FIGURES[name].label}\n"
-            text += f"agents = {agents}\nratio = {ratio:.2f}\ntolerance = {tolerance}\n"
-    file.write_text(text)
+    """Save the ratios of a complete run as the new baseline."""
+    lines = [f"{name} = {results.rows[name].ratio:.3f}\n" for name in FACTORS]
+    file.write_text(HEAD.format(origin=results.origin) + "".join(lines))

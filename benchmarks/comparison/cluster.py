@@ -10,8 +10,10 @@ from typing import Self
 
 from benchmarks.comparison.agent_log import AgentLog
 from benchmarks.comparison.contender import Contender, environment
+from benchmarks.comparison.figures import NEVER
 from gossip.errors import GossipError
 from gossip.ipc.client import AgentUnreachableError, Client
+from gossip.ipc.fields import text
 
 BLOCK = "127.9"
 SEED = f"{BLOCK}.1.1"
@@ -27,6 +29,10 @@ CONNECT_RETRY_DELAY = 0.002
 POLL_INTERVAL = 0.1
 """Seconds between polls of the parsed logs. Each line has its own timestamp, so precision is unaffected."""
 REAP_LIMIT = 60.0
+CALM = 3.0
+"""Seconds after the last join until its broadcasts have died down."""
+STARTS_PER_SECOND = 20
+"""The rate at which agents are started, similar to containers when a service scales up."""
 
 
 class TrialFailedError(Exception):
@@ -40,11 +46,9 @@ class TooLateError(TrialFailedError):
 class Agent:
     """One running agent."""
 
-    def __init__(self, contender: Contender, name: str, host: str, seed: str | None) -> None:
-        joining = (f"-retry-join={seed}", f"-retry-interval={RETRY_INTERVAL}") if seed else ()
-        command = contender.agent(name, host, *joining)
-        self.event_at = 0.0
-        """The monotonic time of the latest user event, once `follow_events` has been called."""
+    def __init__(self, contender: Contender, name: str, host: str, command: Sequence[str]) -> None:
+        self.events: dict[str, float] = {}
+        """The monotonic time at which each user event arrived, by name. See `follow_events`."""
         self._follower: threading.Thread | None = None
         self.name = name
         self.host = host
@@ -78,7 +82,7 @@ class Agent:
                 return client
 
     def follow_events(self) -> None:
-        """Keep `event_at` up to date from the agent's event stream, until the agent exits."""
+        """Keep `events` up to date from the agent's event stream, until the agent exits."""
         if self._follower is None:
             client = self.connect()
             client.stream("user")
@@ -87,8 +91,8 @@ class Agent:
 
     def _follow(self, client: Client) -> None:
         with client, suppress(GossipError):
-            for _ in client.records():
-                self.event_at = time.monotonic()
+            for pushed in client.records():
+                self.events.setdefault(text(pushed.record.fields, "Name"), time.monotonic())
 
     def end(self) -> None:
         """Kill the process without a graceful leave, and wait for it to exit."""
@@ -105,6 +109,10 @@ class Cluster:
         self.contender = contender
         self.size = size
         self.agents: list[Agent] = []
+        self.seed = SEED
+        """The address that agents join."""
+        self.options: Sequence[str] = ()
+        """Additional flags for new agents."""
         self._launched = 0
 
     def __enter__(self) -> Self:
@@ -123,36 +131,56 @@ class Cluster:
     def start(self, per_second: float = 0.0) -> float:
         """Start all agents, at once or at the rate `per_second`, and return the time of the first start.
 
-        All agents join the first agent.
+        All agents join `seed`.
         """
         began = time.monotonic()
         for number in range(self.size):
             if per_second:
                 time.sleep(max(0.0, began + number / per_second - time.monotonic()))
-            self.launch(SEED)
+            self.launch(self.seed)
         return began
 
     def launch(self, seed: str | None) -> Agent:
         """Add an agent with a new name and address. It joins `seed`, or stays alone if that is None."""
-        block, host = divmod(self._launched, HOSTS_PER_BLOCK)
+        block, number = divmod(self._launched, HOSTS_PER_BLOCK)
         self._launched += 1
-        agent = Agent(self.contender, f"n{self._launched}", f"{BLOCK}.{block + 1}.{host + 1}", seed)
+        name, host = f"n{self._launched}", f"{BLOCK}.{block + 1}.{number + 1}"
+        joining = (f"-retry-join={seed}", f"-retry-interval={RETRY_INTERVAL}") if seed else ()
+        agent = Agent(self.contender, name, host, self.contender.agent(name, host, *joining, *self.options))
         self.agents.append(agent)
         return agent
 
+    def converge(self) -> None:
+        """Wait until all started agents see each other, and the broadcasts of their joins have ended."""
+        self.until("a first contact", lambda agent: agent.log.changed_at or None, START_LIMIT)
+        time.sleep(CALM)
+        for agent in self.agents:
+            if self.sees_all(agent) is None:  # gossip has missed it, and its next push/pull may take a minute
+                with agent.connect() as client:
+                    client.join([other.host for other in self._unseen_by(agent)] or [self.seed])
+        self.until("all see all", self.sees_all, START_LIMIT)
+
     def sees_all(self, agent: Agent) -> float | None:
-        """Return the time since which `agent` lists all others as alive, or None if it does not."""
-        return agent.log.changed_at if len(agent.log.alive) == len(self.agents) - 1 else None
+        """Return when the member list of `agent` last changed, or None if it lacks one of the agents."""
+        return None if self._unseen_by(agent) else agent.log.changed_at
 
-    def propagation_time(self, member: str, state: str, since: float, limit: float) -> float:
-        """Return the seconds from `since` until the last agent has logged that `member` is in `state`."""
+    def _unseen_by(self, agent: Agent) -> list[Agent]:
+        return [other for other in self.agents if other is not agent and other.name not in agent.log.alive]
 
-        def logged_at(agent: Agent) -> float | None:
-            at = agent.log.since(member, state)
-            return at if at is not None and at >= since else None
+    def logged_by_all(self, member: Agent, state: str, after: float, deadline: float) -> float:
+        """Return when the last other agent logged `member` as `state`, or `NEVER` at `deadline`."""
+        others = [agent for agent in self.agents if agent is not member]
+        return self.latest(lambda agent: agent.log.since(member.name, state, after), deadline, others)
 
-        observers = [agent for agent in self.agents if agent.name != member]
-        return max(self.until(f"{member} {state}", logged_at, limit, observers)) - since
+    def latest(
+        self, when: Callable[[Agent], float | None], deadline: float, observers: Sequence[Agent] | None = None
+    ) -> float:
+        """Return the latest of the times that `until` waits for, or `NEVER` if it is after `deadline`."""
+        try:
+            last = max(self.until("the change", when, deadline - time.monotonic(), observers))
+        except TooLateError:
+            return NEVER
+        return last if last <= deadline else NEVER
 
     def until(
         self,

@@ -1,6 +1,12 @@
-"""The figures that the benchmark measures, with the label, unit and target of each."""
+"""The figures that the benchmark measures, with the label and unit of each."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
+
+Measurements = Iterator[tuple[str, float]]
+"""Pairs of a figure's name and one sample."""
+NEVER = float("inf")
+"""The time of a change that did not arrive within its time limit."""
 
 
 @dataclass(frozen=True)
@@ -13,7 +19,7 @@ class Unit:
 
     def text(self, value: float) -> str:
         """Format `value` without the name of the unit."""
-        return "never" if value == float("inf") else f"{value * self.scale:.{self.decimals}f}"
+        return "never" if value == NEVER else f"{value * self.scale:.{self.decimals}f}"
 
 
 SECONDS = Unit("s")
@@ -22,55 +28,55 @@ WHOLE_MILLISECONDS = Unit("ms", 1e3, 0)
 MEGABYTES = Unit("MB", 1e-6, 1)
 BYTES = Unit("B", 1.0, 0)
 COUNT = Unit("", 1.0, 0)
-PERCENT = Unit("%", 100.0, 1)
-INSTRUMENT = "instrument"
 
 
 @dataclass(frozen=True)
 class Figure:
-    """One row of the results table. Lower values are better."""
+    """One row of a results table. Lower values are better."""
 
     label: str
     unit: Unit
-    goal: str = ""
-    """The target. A number without a unit is the maximum ratio to Serf."""
+    is_total: bool = False
+    """Whether the row shows the sum of the samples instead of their median."""
 
 
-CONVERGENCE = {
-    "event": Figure("user event", WHOLE_MILLISECONDS, "0.15"),
-    "tags": Figure("tag change", WHOLE_MILLISECONDS, "0.15"),
-    "join": Figure("one member joins", WHOLE_MILLISECONDS, "0.25"),
-    "leave": Figure("graceful leave", WHOLE_MILLISECONDS, "0.25"),
-    "crash": Figure("crash", SECONDS, "0.6"),
-    "vanish": Figure("crash of a whole host", SECONDS, "0.6"),
-    "quarter": Figure("a quarter of the members crash", SECONDS, "0.6"),
-    "simulated": Figure("simulated tag change, 5 % loss", Unit("ms", 1e3, 1), "10 ms"),
+HAPROXY = {
+    "join_swap": Figure("join", WHOLE_MILLISECONDS),
+    "leave_swap": Figure("graceful leave", WHOLE_MILLISECONDS),
+    "crash_swap": Figure("crash", SECONDS),
+    "failed_requests": Figure("failed requests in all these changes", COUNT, is_total=True),
+    "reloads": Figure("changes that reloaded HAProxy", COUNT, is_total=True),
 }
-"""The time from a change until the last member knows of it."""
+MEMBERS = {
+    "event_1": Figure("user event, 1 per second", WHOLE_MILLISECONDS),
+    "event_3": Figure("user event, 3 per second", WHOLE_MILLISECONDS),
+    "event_10": Figure("user event, 10 per second", WHOLE_MILLISECONDS),
+    "event_loss": Figure("user event, 10 per second, 5% loss", WHOLE_MILLISECONDS),
+    "tags_1": Figure("tag change, 1 per second", WHOLE_MILLISECONDS),
+    "tags_3": Figure("tag change, 3 per second", WHOLE_MILLISECONDS),
+    "tags_10": Figure("tag change, 10 per second", WHOLE_MILLISECONDS),
+    "tags_loss": Figure("tag change, 10 per second, 5% loss", WHOLE_MILLISECONDS),
+    "join": Figure("join", WHOLE_MILLISECONDS),
+    "leave": Figure("graceful leave", WHOLE_MILLISECONDS),
+    "crash": Figure("crash", SECONDS),
+}
+COST = {
+    "rest_cpu": Figure("CPU per second at rest", MILLISECONDS),
+    "busy_cpu": Figure("CPU per second at 10 events per second", MILLISECONDS),
+    "rest_bytes": Figure("traffic per second at rest", BYTES),
+    "busy_bytes": Figure("traffic per second at 10 events per second", BYTES),
+    "private": Figure("private memory", MEGABYTES),
+    "resident": Figure("resident memory", MEGABYTES),
+}
 START = {
-    "start": Figure("start, until the IPC answers", WHOLE_MILLISECONDS, "10"),
-    "start_cpu": Figure("CPU time of a start", WHOLE_MILLISECONDS),
-    "members": Figure("`members` on the command line", WHOLE_MILLISECONDS),
-    "together": Figure("all start at once, until all see all", SECONDS, "3"),
-    "crowd": Figure("20 start per second, until the first agent sees all", SECONDS, "1.5"),
-    "crowd_seen": Figure("members that the first agent sees 10 s later", COUNT),
-    "crowd_failures": Figure("running members that any agent called failed", COUNT, "none"),
+    "start": Figure("one agent, until it responds", WHOLE_MILLISECONDS),
+    "members": Figure("the `members` command", WHOLE_MILLISECONDS),
+    "crowd": Figure("until all are in haproxy.cfg", SECONDS),
 }
-LOAD = {
-    "rest": Figure("CPU at rest, per agent and minute", SECONDS, "0.6"),
-    "rest_bytes": Figure("sent at rest, per agent and second", BYTES),
-    "busy_cpu": Figure("CPU under ten events a second, per agent and second", MILLISECONDS, "0.85"),
-    "busy": Figure("CPU under ten events a second, per datagram received", MILLISECONDS, "1.2"),
-    "private": Figure("private memory", MEGABYTES, "2.4"),
-    "resident": Figure("resident memory, with what programs share", MEGABYTES),
-    "hogged": Figure("CPU taken away for 60 s: afterwards, until all see all", SECONDS, "30 s"),
-    "hogged_failures": Figure("failures that all agents reported meanwhile", COUNT),
+TABLES = {
+    "Until HAProxy runs the swapped file": HAPROXY,
+    "Until the last member knows": MEMBERS,
+    "Cost of one agent": COST,
+    "Start": START,
 }
-TABLES = {"until the last member knows": CONVERGENCE, "start": START, "CPU and memory": LOAD}
-FIGURES = {
-    **CONVERGENCE,
-    **START,
-    **LOAD,
-    INSTRUMENT: Figure("the measuring process's CPU time as a share of the agents'", PERCENT),
-}
-"""All figures, in the order in which the tables list them."""
+FIGURES = {**HAPROXY, **MEMBERS, **COST, **START}

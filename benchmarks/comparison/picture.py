@@ -1,98 +1,92 @@
-"""Draws the convergence times of a run as an SVG dot plot with a logarithmic time axis."""
+"""Draws the main results as an SVG chart of ratios to Serf, on a logarithmic axis.
 
-from collections.abc import Iterator, Sequence
+The rows are fixed, so a figure in which Serf is better appears like any other.
+"""
+
+from collections.abc import Iterator
 from html import escape
-from math import inf, log10
+from math import log10
 from statistics import median
 
-from benchmarks.comparison.figures import CONVERGENCE, FIGURES
-from benchmarks.comparison.results import Results
+from benchmarks.comparison.figures import TABLES, Figure
+from benchmarks.comparison.results import Results, Row
 
-WIDTH, TOP, BOTTOM = 860, 78, 52
-LEFT, RIGHT = 290, 830
-"""The horizontal extent of the time axis."""
-ROW, GAP = 22, 10
-SHORTEST, LONGEST = 0.0002, 60.0
-"""The range of the time axis, in seconds. Other times are drawn at its ends."""
-TICKS = (0.001, 0.01, 0.1, 1.0, 10.0)
-OURS, PEER, GREY = "#0b63c4", "#c4610b", "#666"
+SHOWN = (
+    *("join_swap", "leave_swap", "crash_swap", "event_1", "event_10", "event_loss"),
+    *("rest_cpu", "busy_cpu", "resident", "start", "crowd"),
+)
+WIDTH, MARGIN, TOP, ROW = 820, 16, 30, 19
+OURS_COLUMN, PEER_COLUMN = 360, 430
+PARITY, DECADE = 630, 75
+"""The position of the ratio 1, and the width of a factor of ten."""
+MAX_FACTOR = 100.0
+"""Bars end at this factor, in both directions."""
+BETTER, WORSE, GREY, BLACK = "#0b63c4", "#c4610b", "#666", "#000"
 
 
 def picture(results: Results) -> str:
-    """Return the SVG document, with a row for each change and cluster size."""
-    rows: list[str] = []
+    """Return the SVG document."""
+    rows = {name: row for name, row in results.rows.items() if name in SHOWN and row.ratio is not None}
+    usual_size = next((row.agents for row in rows.values()), 0)
+    shapes = list(_heading())
     y = TOP
-    for name in CONVERGENCE:
-        sizes = [agents for figure, agents in results.measured() if figure == name]
-        if not sizes:
-            continue
-        rows.append(f'<path d="M16 {y} H{RIGHT}" stroke="#ddd"/>')
-        rows.append(_text(16, y + 20, FIGURES[name].label, 'font-weight="bold"'))
-        for agents in sizes:
-            rows += _row(results, name, agents, y + 16)
-            y += ROW
-        y += GAP
+    for title, figures in TABLES.items():
+        shapes.append(f'<path d="M{MARGIN} {y} H{WIDTH - MARGIN}" stroke="#ddd"/>')
+        y += ROW - 2
+        shapes.append(f'<text x="{MARGIN}" y="{y}" font-weight="bold">{title}</text>')
+        for name, figure in figures.items():
+            if name in rows:
+                y += ROW
+                shapes += _row(figure, rows[name], usual_size, y)
+        y += 9
+    shapes.append(f'<path d="M{PARITY} {TOP} V{y}" stroke="{GREY}"/>')
+    for line in _conditions(usual_size, results.origin):
+        y += 16
+        shapes.append(_text(MARGIN, y, line, GREY))
+    height = y + 12
     lines = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y + BOTTOM}" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" '
         'font-family="sans-serif" font-size="12">',
-        f'<rect width="{WIDTH}" height="{y + BOTTOM}" fill="white"/>',
-        *_heading(results.peer),
-        *_axis(y),
-        *rows,
-        _text(16, y + 42, str(results.origin), f'fill="{GREY}" font-size="10"'),
+        f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
+        *shapes,
         "</svg>",
     ]
     return "\n".join(lines) + "\n"
 
 
-def _heading(peer: str) -> Iterator[str]:
-    yield _text(16, 28, "Time until the last member knows", 'font-size="17" font-weight="bold"')
-    yield _text(16, 48, "Dots and numbers are medians. A line ends at the worst case.", f'fill="{GREY}"')
-    yield _text(LEFT - 16, TOP - 8, "members", f'fill="{GREY}" text-anchor="end"')
-    for x, name, colour in ((RIGHT - 130, "gossip", OURS), (RIGHT - 50, peer, PEER)):
-        yield f'<circle cx="{x}" cy="24" r="5" fill="{colour}"/>'
-        yield _text(x + 10, 28, name, f'fill="{colour}" font-size="14"')
+def _heading() -> Iterator[str]:
+    y = TOP - 9
+    yield _text(MARGIN, y, "Medians, and their ratio on a log scale", GREY)
+    yield _text(OURS_COLUMN, y, "gossip", BETTER, "end")
+    yield _text(PEER_COLUMN, y, "Serf", WORSE, "end")
+    yield _text(PARITY - 8, y, "gossip is better", BETTER, "end")
+    yield _text(PARITY + 8, y, "Serf is better", WORSE)
 
 
-def _axis(bottom: int) -> Iterator[str]:
-    for seconds in TICKS:
-        yield f'<path d="M{_x(seconds):.1f} {TOP} V{bottom}" stroke="#ddd"/>'
-        yield _text(_x(seconds), bottom + 16, _duration(seconds), f'fill="{GREY}" text-anchor="middle"')
+def _conditions(agents: int, origin: str) -> Iterator[str]:
+    yield f"{agents} real agents on one machine, over loopback, with default settings and no encryption."
+    yield "Serf runs a handler that renders the file and reloads HAProxy. Serf batches member events for 1 s."
+    yield from origin.split("; ")
 
 
-def _row(results: Results, name: str, agents: int, y: int) -> Iterator[str]:
-    """Draw both programs. The faster is labelled on its left, and the slower on its right."""
-    yield _text(LEFT - 16, y + 4, f"{agents:,}", f'fill="{GREY}" text-anchor="end"')
-    found = [(results.of("ours", name, agents), OURS), (results.of(results.peer, name, agents), PEER)]
-    (faster, colour), *others = sorted((each for each in found if each[0]), key=lambda each: median(each[0]))
-    yield from _mark(faster, colour, y - 2)
-    yield _text(
-        _x(median(faster)) - 9, y + 3, _duration(median(faster)), f'fill="{colour}" text-anchor="end"'
-    )
-    for slower, colour in others:
-        yield from _mark(slower, colour, y + 2)
-        x = min(_x(max(*faster, *slower)) + 9, WIDTH - 40)
-        yield _text(x, y + 6, _duration(median(slower)), f'fill="{colour}"')
+def _row(figure: Figure, row: Row, usual_size: int, y: int) -> Iterator[str]:
+    assert row.ratio is not None
+    label = figure.label if row.agents in (1, usual_size) else f"{row.agents} agents, {figure.label}"
+    yield _text(MARGIN + 10, y, label)
+    for x, values in ((OURS_COLUMN, row.ours), (PEER_COLUMN, row.peer)):
+        yield _text(x, y, f"{figure.unit.text(median(values))} {figure.unit.name}", BLACK, "end")
+    end = PARITY + DECADE * log10(min(max(row.ratio, 1 / MAX_FACTOR), MAX_FACTOR))
+    if row.ratio < 1:
+        yield _bar(end, PARITY, y, BETTER)
+        yield _text(end - 5, y, f"{row.ratio:.2f}", BETTER, "end")
+    else:
+        yield _bar(PARITY, end, y, WORSE)
+        yield _text(end + 5, y, f"{row.ratio:.3g}", WORSE)
 
 
-def _mark(times: Sequence[float], colour: str, y: int) -> Iterator[str]:
-    x = _x(median(times))
-    yield f'<path d="M{x:.1f} {y} H{_x(max(times)):.1f} v3 v-6" stroke="{colour}" fill="none"/>'
-    yield f'<circle cx="{x:.1f}" cy="{y}" r="4.5" fill="{colour}"/>'
+def _bar(left: float, right: float, y: int, colour: str) -> str:
+    return f'<rect x="{left:.1f}" y="{y - 10}" width="{right - left:.1f}" height="12" fill="{colour}"/>'
 
 
-def _x(seconds: float) -> float:
-    decades = log10(min(max(seconds, SHORTEST), LONGEST) / SHORTEST)
-    return LEFT + (RIGHT - LEFT) * decades / log10(LONGEST / SHORTEST)
-
-
-def _duration(seconds: float) -> str:
-    if seconds == inf:
-        return "never"
-    if seconds >= 1:
-        return f"{seconds:.2g} s"
-    return f"{seconds * 1000:.2g} ms" if seconds < 0.01 else f"{seconds * 1000:.0f} ms"
-
-
-def _text(x: float, y: float, text: str, attributes: str) -> str:
-    return f'<text x="{x:.1f}" y="{y}" {attributes}>{escape(text)}</text>'
+def _text(x: float, y: int, text: str, colour: str = BLACK, anchor: str = "start") -> str:
+    return f'<text x="{x:.1f}" y="{y}" fill="{colour}" text-anchor="{anchor}">{escape(text)}</text>'

@@ -20,20 +20,6 @@ class Memory:
     """Private dirty pages. This is the memory that each additional agent costs."""
 
 
-@dataclass(frozen=True)
-class Traffic:
-    """Traffic counters of this network namespace since its creation."""
-
-    datagrams: int
-    """Number of UDP datagrams that programs have received."""
-    ip_bytes: int
-    """Bytes of all received IP packets, including headers and TCP. On loopback this equals the bytes sent."""
-
-    def since(self, earlier: "Traffic") -> "Traffic":
-        """Return the traffic between the reading `earlier` and this one."""
-        return Traffic(self.datagrams - earlier.datagrams, self.ip_bytes - earlier.ip_bytes)
-
-
 def cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process in seconds, including its threads that have exited."""
     return time.clock_gettime((~pid << 3) | CPUCLOCK_SCHED)
@@ -46,15 +32,8 @@ def memory(pid: int) -> Memory:
     return Memory(resident=kilobytes["Rss"] * 1024, private=kilobytes["Private_Dirty"] * 1024)
 
 
-def traffic() -> Traffic:
-    """Return the counters of this process's network namespace."""
-    datagrams = _counter("/proc/self/net/snmp", "Udp", "InDatagrams")
-    return Traffic(datagrams, _counter("/proc/self/net/netstat", "IpExt", "InOctets"))
-
-
-def _counter(path: str, section: str, name: str) -> int:
-    """Read one counter from a file in which each section has a line of names and a line of values."""
-    names, values = (
-        line.split() for line in Path(path).read_text().splitlines() if line.startswith(f"{section}:")
-    )
-    return int(values[names.index(name)])
+def ip_bytes() -> int:
+    """Return the bytes of all IP packets in this network namespace so far, including their headers."""
+    lines = Path("/proc/self/net/netstat").read_text().splitlines()
+    names, values = (line.split() for line in lines if line.startswith("IpExt:"))
+    return int(values[names.index("InOctets")])

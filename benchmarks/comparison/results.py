@@ -1,17 +1,17 @@
-"""The samples of one benchmark run, with its date, commit and machine, and their storage in a file."""
+"""The results of trials, with their date, commit and machine. Each trial is stored in its own file."""
 
 import json
 import os
 import platform
 import subprocess
 import time
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple, Self
 
-from benchmarks.comparison.figures import FIGURES, INSTRUMENT, TABLES
-from benchmarks.comparison.trial import Sample
-from benchmarks.papers.table import markdown
+from benchmarks.comparison.figures import FIGURES, NEVER
 from gossip.version import build
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -27,7 +27,7 @@ class Origin(NamedTuple):
     @classmethod
     def here(cls) -> Self:
         """Return the origin for today, the checked-out version and this machine."""
-        changed = "and changes" if _git("status", "--porcelain", "--", "gossip") else ""
+        changed = "and changes" if _git("status", "--porcelain", "--", "gossip", "lb") else ""
         commit = " ".join(filter(None, (build().partition("+")[0], changed)))
         return cls(time.strftime("%Y-%m-%d", time.gmtime()), commit, machine())
 
@@ -36,75 +36,87 @@ class Origin(NamedTuple):
         return ", ".join(self)
 
 
-class Results:
-    """The samples of one run. Each is appended to `file` immediately, so an aborted run loses none."""
+@dataclass
+class TrialResult:
+    """The samples of both programs in one trial, by figure."""
 
-    def __init__(self, origin: Origin, peer: str, file: Path | None = None) -> None:
-        """Start with no samples, and overwrite `file`."""
-        self.origin = origin
-        self.peer = peer
-        self._samples: list[tuple[str, Sample]] = []
-        self._file = file
-        if file:
-            file.parent.mkdir(exist_ok=True)
-            file.write_text(json.dumps((origin, peer)) + "\n")
+    name: str
+    origin: Origin
+    agents: int
+    ours: dict[str, list[float]] = field(default_factory=dict)
+    peer: dict[str, list[float]] = field(default_factory=dict)
+    is_complete: bool = False
 
     @classmethod
-    def kept(cls, file: Path) -> Self:
-        """Load the samples that an earlier run wrote to `file`, even if that run was aborted."""
-        head, *rows = (json.loads(line) for line in file.read_text().splitlines())
-        results = cls(Origin(*head[0]), head[1])
-        for contender, sample in rows:
-            results.add(contender, Sample(*sample))
-        return results
+    def load(cls, directory: Path, name: str) -> Self | None:
+        """Return the stored result of the trial `name`, or None if there is none."""
+        file = directory / f"{name}.json"
+        if not file.exists():
+            return None
+        stored = json.loads(file.read_text())
+        stored["origin"] = Origin(*stored["origin"])
+        return cls(**stored)
 
-    def add(self, contender: str, sample: Sample) -> None:
-        """Add one sample."""
-        self._samples.append((contender, sample))
-        if self._file:
-            with self._file.open("a") as file:
-                file.write(json.dumps((contender, sample)) + "\n")
+    def store(self, directory: Path) -> None:
+        """Replace the stored result of this trial, unless only the stored result is complete."""
+        stored = self.load(directory, self.name)
+        if stored is not None and stored.is_complete and not self.is_complete:
+            return
+        directory.mkdir(parents=True, exist_ok=True)
+        temporary = directory / f"{self.name}.tmp"
+        temporary.write_text(json.dumps(asdict(self)))
+        temporary.replace(directory / f"{self.name}.json")
 
-    def of(self, contender: str, figure: str, agents: int) -> list[float]:
-        """Return the values of `figure` that were measured for `contender` with `agents` agents."""
-        return [s.value for name, s in self._samples if (name, *s[:2]) == (contender, figure, agents)]
 
-    def measured(self) -> list[tuple[str, int]]:
-        """Return the measured (figure, number of agents) pairs, in table order."""
-        found = {sample[:2] for _, sample in self._samples if sample.figure != INSTRUMENT}
-        order = list(FIGURES)
-        return sorted(found, key=lambda each: (order.index(each[0]), each[1]))
+class Row(NamedTuple):
+    """All samples of one figure."""
 
-    def ratio(self, figure: str, agents: int) -> float | None:
-        """Return our median divided by the peer's median, or None if the ratio is undefined."""
-        ours, theirs = (self.of(name, figure, agents) for name in ("ours", self.peer))
-        return median(ours) / median(theirs) if ours and theirs and median(theirs) else None
+    agents: int
+    ours: list[float]
+    peer: list[float]
 
-    def tables(self) -> str:
-        """Return the medians and the worst values as Markdown tables."""
-        tables = []
-        for title, figures in TABLES.items():
-            head = (title, "agents", "ours", "worst", self.peer, "worst", "ratio", "goal", "samples")
-            if rows := [self._row(name, agents) for name, agents in self.measured() if name in figures]:
-                tables.append(markdown(head, rows))
-        return "\n".join(tables)
+    @property
+    def ratio(self) -> float | None:
+        """Our median divided by the peer's, or None if the ratio is undefined."""
+        if not self.ours or not self.peer:
+            return None
+        if median(self.peer) in (0, NEVER):
+            return None
+        return median(self.ours) / median(self.peer)
 
-    def _row(self, name: str, agents: int) -> list[object]:
-        figure, ratio = FIGURES[name], self.ratio(name, agents)
-        found = [self.of(contender, name, agents) for contender in ("ours", self.peer)]
-        cells: list[object] = [", ".join(filter(None, (figure.label, figure.unit.name))), agents]
-        for values in found:
-            cells.append(figure.unit.text(median(values)) if values else "")
-            cells.append(figure.unit.text(max(values)) if len(values) > 1 else "")
-        return [*cells, "" if ratio is None else f"{ratio:.2f}", figure.goal, max(map(len, found))]
+    @property
+    def samples(self) -> int:
+        """The number of samples that both programs have."""
+        return min(len(self.ours), len(self.peer))
 
-    def instrument(self) -> dict[int, float]:
-        """Return, per cluster size, the measuring process's highest CPU time as a share of the agents'."""
-        shares: dict[int, float] = {}
-        for _, (figure, agents, value) in self._samples:
-            if figure == INSTRUMENT:
-                shares[agents] = max(value, shares.get(agents, 0.0))
-        return dict(sorted(shares.items()))
+
+class Results:
+    """The merged results of the trials `names` in `directory`."""
+
+    def __init__(self, directory: Path, names: Iterable[str]) -> None:
+        self.rows: dict[str, Row] = {}
+        self.incomplete: list[str] = []
+        """The names of the trials that failed or did not run."""
+        self._origins: dict[tuple[str, str], Origin] = {}
+        for name in names:
+            trial = TrialResult.load(directory, name)
+            if trial is None or not trial.is_complete:
+                self.incomplete.append(name)
+            if trial is not None:
+                self._add(trial)
+
+    @property
+    def origin(self) -> str:
+        """The origin of the first trial, and of any trial from another day or commit."""
+        return "; ".join(map(str, self._origins.values()))
+
+    def _add(self, trial: TrialResult) -> None:
+        self._origins.setdefault((trial.origin.date, trial.origin.commit), trial.origin)
+        for figure in FIGURES:
+            if figure in trial.ours or figure in trial.peer:
+                row = self.rows.setdefault(figure, Row(trial.agents, [], []))
+                row.ours.extend(trial.ours.get(figure, ()))
+                row.peer.extend(trial.peer.get(figure, ()))
 
 
 def machine() -> str:

@@ -1,21 +1,21 @@
-"""Log parsing and result handling of the Serf comparison. The full benchmark only runs in `make bench`."""
+"""The instruments and the result handling of the Serf comparison. `make bench` runs the comparison."""
 
-import tomllib
 from io import BytesIO
-from math import inf
 from xml.etree.ElementTree import fromstring
 
 import pytest
 
 from benchmarks.comparison import baseline, page
+from benchmarks.comparison.__main__ import Run, main
 from benchmarks.comparison.agent_log import AgentLog
-from benchmarks.comparison.contender import ALIVE, FAILED, OURS, SERF, Contender
-from benchmarks.comparison.figures import FIGURES, INSTRUMENT
+from benchmarks.comparison.contender import ALIVE, FAILED, OURS, SERF, UPDATED, Contender
+from benchmarks.comparison.figures import NEVER
 from benchmarks.comparison.namespace import isolating_command
 from benchmarks.comparison.picture import picture
-from benchmarks.comparison.plans import PLANS, select, turn
-from benchmarks.comparison.results import Origin, Results
-from benchmarks.comparison.trial import Sample, Trial
+from benchmarks.comparison.plans import ALONE, PLANS, select
+from benchmarks.comparison.results import Origin, Results, Row, TrialResult
+from benchmarks.comparison.scenarios import SAMPLES
+from benchmarks.comparison.trial import Trial
 
 ORIGIN = Origin("2026-01-05", "abc1234", "2 cores")
 OUR_LINE = (
@@ -43,8 +43,7 @@ def test_log_parser_tracks_alive_members_and_failures(program, line, joined, fai
     log = log_of(program, "starting", *(line.format(*each) for each in events), line.format(joined, "n2"))
     assert log.alive == {"n2", "n4"}
     assert log.failures == ["n2"]
-    failed_at, back_at = log.since("n2", FAILED), log.since("n2", ALIVE)
-    assert failed_at <= back_at == log.changed_at
+    assert log.since("n2", ALIVE, after=log.since("n2", FAILED)) == log.changed_at
     assert log.since("n4", FAILED) is None
 
 
@@ -52,92 +51,140 @@ def test_log_tail_keeps_the_last_lines():
     assert log_of("gossip", "a", "b", "c", "address in use").tail == "b\nc\naddress in use"
 
 
+def test_later_tag_change_does_not_hide_the_time_of_an_earlier_one():
+    log = log_of("serf")
+    for now in (1.5, 4.5):
+        log.parse_line(SERFS_LINE.format("Update", "n2").encode(), now)
+    assert [log.since("n2", UPDATED, after) for after in (1.0, 4.0, 7.0)] == [1.5, 4.5, None]
+
+
 @pytest.mark.system
 @pytest.mark.serf
+@pytest.mark.haproxy
 @pytest.mark.needs("netns", "setpriv")
-@pytest.mark.timeout(200)
-@pytest.mark.parametrize("contender", [OURS, SERF], ids=["ours", "serf"])
-def test_trial_sees_each_change_reach_real_agents(contender):
-    changes = ("event", "tags", "leave", "join")
-    samples = list(Trial(4, ("gently", *changes)).run(contender, isolating_command(), limit=180.0))
-    assert [sample.figure for sample in samples] == [*changes, INSTRUMENT]
-    assert all(0 < sample.value < inf for sample in samples)
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(("contender", "reloads"), [(OURS, 0), (SERF, 1)], ids=["ours", "serf"])
+def test_trial_sees_each_change_reach_real_agents_and_haproxy(contender, reloads):
+    samples = list(Trial("guard", 4).run(contender, isolating_command(), limit=280.0))
+    measured = {figure for figure, value in samples if 0 < value < NEVER}
+    assert measured >= baseline.FACTORS.keys() - {"start"}
+    assert min(value for figure, value in samples if figure == "reloads") == reloads
 
 
-def results(**ratios: float) -> Results:
-    """Return results in which Serf's samples are 1, 2 and 9, and ours are these multiplied by `ratios`."""
-    found = Results(ORIGIN, "Serf")
-    for figure, ratio in ratios.items():
-        for value in (1.0, 9.0, 2.0):
-            found.add("Serf", Sample(figure, 8, value))
-            found.add("ours", Sample(figure, 8, value * ratio))
-    return found
+@pytest.mark.system
+@pytest.mark.haproxy
+@pytest.mark.needs("netns", "setpriv", "iptables")
+def test_program_that_fails_does_not_lose_the_samples_of_the_other(tmp_path):
+    assert Run(tmp_path, Contender("false"), minutes=5).measure({"alone": ALONE}) == ["alone"]
+    results = Results(tmp_path, ["alone"])
+    assert results.incomplete == ["alone"]
+    assert len(results.rows["start"].ours) == SAMPLES
 
 
-def test_tables_have_medians_worst_values_and_the_ratio():
-    found = results(leave=0.5)
-    found.add("ours", Sample("crowd", 300, inf))
-    assert [table.splitlines()[2:] for table in found.tables().split("\n\n")] == [
-        ["| graceful leave, ms | 8 | 1000 | 4500 | 2000 | 9000 | 0.50 | 0.25 | 3 |"],
-        ["| 20 start per second, until the first agent sees all, s | 300 | never |  |  |  |  | 1.5 | 1 |"],
+@pytest.fixture
+def measured(tmp_path):
+    """Return a function that makes results: Serf's samples are 1, 9 and 2, and ours are multiples."""
+
+    def measure(**ratios: float) -> Results:
+        trial = TrialResult("trial", ORIGIN, 8, is_complete=True)
+        for figure, ratio in ratios.items():
+            trial.peer[figure] = [1.0, 9.0, 2.0]
+            trial.ours[figure] = [value * ratio for value in trial.peer[figure]]
+        trial.store(tmp_path)
+        return Results(tmp_path, ["trial"])
+
+    return measure
+
+
+def test_tables_have_medians_worst_samples_totals_and_timeouts(measured):
+    results = measured(leave_swap=0.5, crash_swap=1.0, reloads=0.0)
+    results.rows["crash_swap"].ours[0] = NEVER
+    assert page.tables(results).splitlines()[2:] == [
+        "| graceful leave, ms | 8 | 1000 | 4500 | 2000 | 9000 | 0.50 | 3 |",
+        "| crash, s | 8 | 9.00 | 1 timed out | 2.00 | 9.00 | 4.50 | 3 |",
+        "| changes that reloaded HAProxy | 8 | 0 |  | 12 |  |  | 3 |",
     ]
 
 
-def test_picture_labels_the_medians_of_convergence_and_omits_other_figures():
-    found = results(leave=0.02, rest=0.5)
-    found.add("ours", Sample("simulated", 1000, inf))
-    texts = [element.text for element in fromstring(picture(found))]
-    assert {"graceful leave", "40 ms", "2 s", "1,000", "never"} <= set(texts)
-    assert FIGURES["rest"].label not in texts
+@pytest.mark.parametrize("peer", [[], [0.0], [NEVER]])
+def test_there_is_no_ratio_to_a_missing_or_timed_out_peer(peer):
+    assert Row(8, [1.0], peer).ratio is None
 
 
-def test_selection_keeps_the_preparations_and_runs_once_per_size():
-    assert select(PLANS["bench"], ["quarter"], [16, 48]) == [turn(n, "gently calm quarter") for n in (16, 48)]
-    assert select(PLANS["bench"], ["busy"], []) == [turn(32, "gently calm calm busy")]
+def test_picture_shows_wins_losses_and_conditions(measured):
+    svg = picture(measured(leave_swap=0.02, start=30.0, crowd=NEVER))
+    texts = {element.text for element in fromstring(svg)}
+    assert {"graceful leave", "40 ms", "2000 ms", "0.02", "30", str(ORIGIN)} <= texts
+    assert "8 real agents" in svg
 
 
-def test_samples_of_an_aborted_run_can_be_loaded(tmp_path):
-    file = tmp_path / "build" / "bench.jsonl"
-    Results(ORIGIN, "Serf", file).add("ours", Sample("crowd", 300, float("inf")))
-    kept = Results.kept(file)
-    assert (kept.origin, kept.peer, kept.of("ours", "crowd", 300)) == (ORIGIN, "Serf", [float("inf")])
+def store_crowd(directory, name, seconds, *, origin=ORIGIN, is_complete=True):
+    TrialResult(name, origin, 200, {"crowd": [seconds]}, {"crowd": [1.0]}, is_complete).store(directory)
 
 
-def test_only_a_ratio_beyond_its_tolerance_counts_as_worse(tmp_path):
+def test_repeated_trial_replaces_only_its_own_samples_and_names_its_origin(tmp_path):
+    later = Origin("2026-01-06", "def5678", "2 cores")
+    store_crowd(tmp_path, "crowd-1", NEVER)
+    store_crowd(tmp_path, "crowd-2", 2.0)
+    store_crowd(tmp_path, "crowd-2", 3.0, origin=later)
+    results = Results(tmp_path, ["crowd-1", "crowd-2", "crowd-3"])
+    assert results.rows["crowd"].ours == [NEVER, 3.0]
+    assert results.origin == f"{ORIGIN}; {later}"
+    assert results.incomplete == ["crowd-3"]
+
+
+def test_failed_repetition_keeps_the_complete_result(tmp_path):
+    store_crowd(tmp_path, "crowd-1", 2.0)
+    store_crowd(tmp_path, "crowd-1", 3.0, is_complete=False)
+    assert Results(tmp_path, ["crowd-1"]).rows["crowd"].ours == [2.0]
+
+
+def test_other_size_applies_to_clusters_but_not_to_the_single_agent():
+    assert select(PLANS["bench"], ["alone", "crowd-2"], 16) == {"alone": ALONE, "crowd-2": Trial("crowd", 16)}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ("--only alone --agents 32", "always has one agent"),
+        ("--only haproxy --agents 2", "from 4 to 1000"),
+        ("--only everything", "choose from alone, broadcasts"),
+        ("--minutes 0", "more than 0"),
+        ("--accept", "only for bench-guard"),
+        ("--against /nonexistent/gossip", "not on the PATH"),
+    ],
+)
+def test_impossible_request_is_one_line_and_exit_code_2(arguments, problem, capsys):
+    assert main(arguments.split()) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert problem in line
+
+
+def test_only_a_ratio_beyond_its_limit_or_a_missing_one_counts_as_worse(measured, tmp_path):
     file = tmp_path / "baseline.toml"
-    baseline.write(results(leave=1.0, rest=0.5, start=9.0), file)
-    assert list(baseline.worse(results(leave=1.4, rest=0.1, start=9.0), file)) == []
-    assert list(baseline.worse(results(leave=1.6, rest=0.5), file)) == [
-        "graceful leave: 1.60 times Serf's, was 1.00, at most 1.50",
-        "start, until the IPC answers: not measured",
+    ratios = dict.fromkeys(baseline.FACTORS, 1.0)
+    baseline.write(measured(**ratios), file)
+    del ratios["start"]
+    ratios |= {"join": NEVER, "leave": 1.9, "leave_swap": 1.6, "rest_cpu": 0.1}
+    assert list(baseline.worse(measured(**ratios), file)) == [
+        "join: not measured, or timed out",
+        "leave_swap: 1.600 times Serf's, but the limit is 1.500",
+        "start: not measured, or timed out",
     ]
 
 
-def test_new_baseline_keeps_manually_edited_tolerances(tmp_path):
-    file = tmp_path / "baseline.toml"
-    baseline.write(results(leave=1.0), file)
-    file.write_text(file.read_text().replace("tolerance = 0.5", "tolerance = 0.9"))
-    baseline.write(results(leave=2.0), file)
-    assert list(baseline.worse(results(leave=3.7), file)) == []
+@pytest.mark.parametrize("figure", ["event_10", "join", "leave"])
+def test_committed_baseline_rejects_a_speed_near_serfs(figure):
+    assert baseline.limits()[figure] < 0.5
 
 
-def test_committed_baseline_matches_the_guard_plan():
-    (agents,) = {turn.trial.agents for turn in PLANS["bench-guard"]} - {1}
-    wanted = tomllib.loads(baseline.FILE.read_text())
-    assert set(wanted) <= set(FIGURES)
-    assert {each["agents"] for each in wanted.values()} == {1, agents}
-
-
-def test_serf_is_never_run_with_more_than_200_agents():
-    assert all(turn.only_ours for plan in PLANS.values() for turn in plan if turn.trial.agents > 200)
-
-
-def test_run_rewrites_only_its_own_section_of_the_results_page(tmp_path):
-    copy = tmp_path / "results.md"
-    copy.write_text(page.PAGE.read_text())
-    for name in ("make bench", "make bench-dense"):
-        page.write(name, results(leave=0.5), copy)
-        page.write(name, results(leave=0.25), copy)
+def test_run_rewrites_only_its_own_section_of_the_results_page(measured, tmp_path):
+    original, copy = page.PAGE.read_text(), tmp_path / "results.md"
+    copy.write_text(original)
+    page.write(measured(leave=0.5), copy)
+    page.write(Results(tmp_path, ["trial", "crowd-3"]), copy)
     text = copy.read_text()
-    assert text.count("| graceful leave, ms | 8 | 500 |") == text.count("2026-01-05, abc1234") == 2
-    assert text.rpartition(page.END)[2] == page.PAGE.read_text().rpartition(page.END)[2]
+    assert text.count("| graceful leave, ms | 8 | 1000 |") == 1
+    assert "did not finish: crowd-3." in text
+    assert text.partition(page.BEGIN)[0] == original.partition(page.BEGIN)[0]
+    assert text.partition(page.END)[2] == original.partition(page.END)[2]

@@ -1,0 +1,91 @@
+"""Measures joins, leaves and crashes on a site: until HAProxy has the change, and until all members know."""
+
+import random
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+
+from benchmarks.balancer.load import Request, open_loop
+from benchmarks.comparison.cluster import STARTS_PER_SECOND, Agent
+from benchmarks.comparison.contender import ALIVE, FAILED, LEFT
+from benchmarks.comparison.figures import Measurements
+from benchmarks.comparison.site import BALANCER, PROXY_PORT, Site
+
+PAUSE = (1.0, 1.2)
+"""The range of the random delay before a join or a leave, in seconds.
+
+The delay lets the previous broadcasts die down. Its range is one gossip interval, so that changes begin in
+every phase of that interval.
+"""
+STRAGGLER_TIMEOUT = 3.0
+"""Seconds after the swap within which the last member must know of the change."""
+REQUESTS_PER_SECOND = 50
+REQUESTS = (*[Request()] * 9, Request("POST"))
+
+
+def populate(site: Site) -> None:
+    """Start all agents and their web servers, and wait until the site is calm."""
+    site.cluster.start(STARTS_PER_SECOND)
+    for agent in site.cluster.agents:
+        site.start_web_server(agent.host)
+    site.cluster.converge()
+    site.wait_until_swapped()
+
+
+def under_load(site: Site, changes: Iterable[Callable[[Site], Measurements]]) -> Measurements:
+    """Perform `changes` one by one while clients send requests, and count failed requests and reloads."""
+    with open_loop((BALANCER, PROXY_PORT), REQUESTS_PER_SECOND, REQUESTS) as load:
+        counted = 0
+        for change in changes:
+            worker = site.worker_pid()
+            yield from change(site)
+            yield "reloads", int(site.worker_pid() != worker)
+            load.wait_for_responses(time.time())
+            failed = sum(bool(exchange.failure) for exchange in load.exchanges)
+            yield "failed_requests", failed - counted
+            counted = failed
+
+
+def join(site: Site) -> Measurements:
+    """Make an agent join. The agent and its web server are already running."""
+    due = time.monotonic() + random.uniform(*PAUSE)
+    agent = site.cluster.launch(None)
+    site.start_web_server(agent.host)
+    with agent.connect() as client, ThreadPoolExecutor(1) as thread:
+        time.sleep(max(0.0, due - time.monotonic()))
+        began = time.monotonic()
+        joining = thread.submit(client.join, [site.cluster.seed])
+        yield from _times(site, "join", agent, ALIVE, began)
+        joining.result()
+
+
+def leave(site: Site) -> Measurements:
+    """Make the oldest agent leave. Its web server stops when the leave command returns."""
+
+    def leave_and_stop() -> None:
+        client.leave()
+        site.kill_web_server(agent.host)
+
+    agent = site.cluster.agents.pop(0)
+    with agent.connect() as client, ThreadPoolExecutor(1) as thread:
+        time.sleep(random.uniform(*PAUSE))
+        began = time.monotonic()
+        leaving = thread.submit(leave_and_stop)
+        yield from _times(site, "leave", agent, LEFT, began)
+        leaving.result()
+    agent.end()
+
+
+def crash(site: Site) -> Measurements:
+    """Kill the oldest agent and its web server. Their host then refuses connections."""
+    agent = site.cluster.agents.pop(0)
+    began = time.monotonic()
+    agent.end()
+    site.kill_web_server(agent.host)
+    yield from _times(site, "crash", agent, FAILED, began)
+
+
+def _times(site: Site, figure: str, member: Agent, state: str, began: float) -> Measurements:
+    yield f"{figure}_swap", site.swapped_at() - began
+    deadline = time.monotonic() + STRAGGLER_TIMEOUT
+    yield figure, site.cluster.logged_by_all(member, state, began, deadline) - began
