@@ -10,6 +10,7 @@
 
 A failure before the command changes nothing, and ends the hold. After that, a service returns to rotation
 only if it is known to be healthy or untouched. The hold stays on the other services, in the phase ``failed``.
+If only a health check speaks against those services, the hold is a fallback (`gossip.drain.holds`).
 """
 
 from collections.abc import Iterable
@@ -20,7 +21,7 @@ from msgspec.structs import replace
 from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, DeployHost, Interrupted
 from gossip.deploy.outcome import FAILURES, NOT_RUN, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.deploy.queue import Queue
-from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
+from gossip.deploy.steps import PROBE_INTERVAL, HealthCheckError, Steps, reasons
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
 from gossip.drain.protocol import HOLD_VERSION
@@ -63,6 +64,7 @@ class _Deploy:
         self._rollback_release = ""  # what ran before this deploy, if that has a name
         self._listeners: dict[Target, object] = {}  # before the command
         self._untouched: set[Target] = set()  # known to run the same processes as before the command
+        self._earlier_failures: list[Hold] = []  # of the same services, before the command
         self._healthy: set[Target] = set()  # have passed the local check after the command
 
     async def run(self) -> DeployOutcome:
@@ -115,9 +117,8 @@ class _Deploy:
         steps, host = self._steps, self._host
         view = await steps.held_view()
         self._listeners = {target: self._listener(target, view) for target in steps.targets}
-        # A service that an earlier deploy has left broken must not return just because nothing touched it.
-        failed = _failed_holds(view)
-        self._untouched = {t for t in steps.targets if not any(hold.overlaps([t]) for hold in failed)}
+        self._earlier_failures = [hold for hold in _failed_holds(view) if hold.overlaps(steps.targets)]
+        self._untouched = set(steps.targets)
         steps.enter("run", "starting the command")
         self._has_started = True  # before the start, because a signal may interrupt it
         if failure := host.start_command():
@@ -242,7 +243,7 @@ class _Deploy:
         with suppress(AgentLostError, Interrupted):  # the agent ends or fails an abandoned hold by itself
             if hold is None:
                 return await self._drained_by_others()
-            failed = hold.failed(shortened(str(error), MAX_REASON))
+            failed = hold.failed(shortened(str(error), MAX_REASON), is_fallback=self._leaves_fallback(error))
             if not self._has_started:
                 if error.result is Result.COMMAND_FAILED:
                     await self._cancel_waiting_deploys(failed)
@@ -260,11 +261,21 @@ class _Deploy:
             broken = [target for target in steps.targets if target not in safe or target in held]
         return broken
 
+    def _leaves_fallback(self, error: RolloutError) -> bool:
+        """Return whether only a health check can keep the services out of rotation after `error`."""
+        if isinstance(error, HealthCheckError):
+            return True
+        is_untouched = self._untouched.issuperset(self._steps.targets)
+        return is_untouched and all(hold.is_fallback for hold in self._earlier_failures)
+
     async def _safe_targets(self, error: RolloutError) -> list[Target]:
         """Return the services that may be in rotation after `error`."""
         if error.result is Result.INTERRUPTED:
             self._healthy.clear()
         untouched = [target for target in self._steps.targets if target in self._untouched]
+        # A service that an earlier deploy has left broken must not return just because nothing touched it.
+        for hold in self._earlier_failures:
+            untouched = [target for target in untouched if not hold.overlaps([target])]
         problems = await self._steps.probe(untouched, deadline=0.0)
         return [
             t for t in self._steps.targets if t in self._healthy or (t in untouched and t not in problems)
@@ -287,6 +298,8 @@ class _Deploy:
         hold = self._steps.own.hold
         if hold is not None and hold.keeps_serving:
             state = "is drained except where it is a backend's only server"
+        elif hold is not None and hold.is_fallback:
+            state = "stays drained while its backend has another healthy server"
         else:
             state = "stays drained"
         command = hold.end_command if hold is not None and not hold.is_in_progress else "gossip undrain"

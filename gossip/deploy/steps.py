@@ -30,6 +30,13 @@ _DEFAULT_REASONS = {
 }
 
 
+class HealthCheckError(RolloutError):
+    """A service fails ``--check`` or a load balancer's health check. The release need not be the cause."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(Result.UNHEALTHY, reason)
+
+
 class Steps:
     """The state of one command, and the steps that it is made of.
 
@@ -279,7 +286,7 @@ class Steps:
             return ready
         target, why = next(iter(problems.items()))
         waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
-        raise RolloutError(Result.UNHEALTHY, f"{target.text}: {why}{waited}")
+        raise HealthCheckError(f"{target.text}: {why}{waited}")
 
     async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
         found = endpoints(tags, host, [target])
@@ -327,9 +334,11 @@ class Steps:
         """Wait until every load balancer sends requests to `targets`, after a fresh health check."""
         poll = await self.poll_use(targets, deadline)
         if poll.pending:
-            result = Result.UNHEALTHY if poll.having(Verdict.UNHEALTHY) else Result.UNCONFIRMED
             waited = f"{self.options.up_timeout:g} s (--up-timeout)"
-            raise RolloutError(result, f"not in full use after {waited} ({reasons(poll.pending)})")
+            reason = f"not in full use after {waited} ({reasons(poll.pending)})"
+            if unhealthy := poll.having(Verdict.UNHEALTHY):
+                raise _unhealthy_error(reason, unhealthy.values())
+            raise RolloutError(Result.UNCONFIRMED, reason)
         self.require_balancers(poll, Result.UNCONFIRMED)
         oldest = self.balancers.older_than(USE_VERSION)
         await self._wait_for_scripts([*script_balancers(await self.own.view()), *oldest])
@@ -344,8 +353,10 @@ class Steps:
             poll = self.poll(Question.USE, targets)
             await poll.ask(await self.own.view())
             soak.add(poll.reports)
+            if unhealthy := poll.having(Verdict.UNHEALTHY):
+                raise _unhealthy_error(f"the soak failed: {reasons(unhealthy)}", unhealthy.values())
             now = self.host.now()
-            why = reasons(poll.having(Verdict.UNHEALTHY)) or soak.rejection()
+            why = soak.rejection()
             if not why and now >= ends + MAX_EXTENSION:
                 why = soak.final_rejection()
             if why:
@@ -406,6 +417,12 @@ class Steps:
 def reasons(reports: Mapping[str, Report | None]) -> str:
     """Return what each load balancer has reported, in one line."""
     return "; ".join(f"{name}: {_describe(reports[name])}" for name in sorted(reports))
+
+
+def _unhealthy_error(reason: str, reports: Iterable[Report]) -> RolloutError:
+    if any(report.fails_requests for report in reports):
+        return RolloutError(Result.UNHEALTHY, reason)
+    return HealthCheckError(reason)
 
 
 def _describe(report: Report | None) -> str:

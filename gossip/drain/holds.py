@@ -14,6 +14,9 @@ for a turn (see `gossip.drain.turns`), and the targets. A deploy goes through th
 The ID of a deploy ends with the name of its release, if it has one: ``hold.k3x9ab:v42``. If there is room, a
 failed hold has a second tag with the reason, such as ``why.k3x9ab = the command exited with 1``.
 
+A deploy that has failed only because of a health check leaves a *fallback*: its servers may serve while their
+backend has no other server. Such a hold has the claim number 0, which earlier versions keep and ignore.
+
 ``gossip drain`` begins with draining, and stays in running until ``gossip undrain``. Load balancers send no
 requests to the targets in the phases draining, running and failed. While a whole service is held in these
 phases, its tag is also renamed (`gossip.drain.protocol.out_name`) for load balancers that know no holds.
@@ -39,6 +42,8 @@ ROLE_PREFIX = "@"
 """Marks a target that is a role tag. It stands for the server that the member has by its role and port."""
 SERVING_MARK = "!"
 """Follows the phase if a target keeps serving, because it is the only server of its backend."""
+FALLBACK_CLAIM = 0
+"""Replaces the number of the claim in the tag of a fallback. Claims begin at 1."""
 MAX_DIGITS = 15
 
 
@@ -106,6 +111,7 @@ class Hold(Struct, frozen=True):
     claim: int = 1
     keeps_serving: bool = False  # the owner has announced that a target has no server to replace it
     reason: str = ""  # why the deploy has failed, if that is known
+    is_fallback: bool = False  # the deploy has failed only because of a health check
 
     @property
     def release(self) -> str:
@@ -121,7 +127,8 @@ class Hold(Struct, frozen=True):
     def value(self) -> str:
         """The value of the hold's tag."""
         phase = self.phase + (SERVING_MARK if self.keeps_serving else "")
-        return " ".join(map(str, (self.kind, phase, self.since, self.claim, *self.targets)))
+        claim = FALLBACK_CLAIM if self.is_fallback else self.claim
+        return " ".join(map(str, (self.kind, phase, self.since, claim, *self.targets)))
 
     @property
     def tags(self) -> dict[str, str]:
@@ -141,7 +148,7 @@ class Hold(Struct, frozen=True):
 
     @property
     def forbids_traffic(self) -> bool:
-        """Whether a target may not even serve as the last server of its backend."""
+        """Whether a target may not even serve as the last server of its backend, unless `is_fallback`."""
         return self.phase in (Phase.RUNNING, Phase.FAILED) and not self.keeps_serving
 
     @property
@@ -174,8 +181,10 @@ class Hold(Struct, frozen=True):
         is_new_claim = self.phase is Phase.WAITING and phase is Phase.CLAIMING
         return replace(self, phase=phase, claim=self.claim + is_new_claim)
 
-    def failed(self, reason: str) -> "Hold":
+    def failed(self, reason: str, *, is_fallback: bool = False) -> "Hold":
         """Return the hold of a deploy that has failed."""
+        if is_fallback:
+            return replace(self, phase=Phase.FAILED, reason=reason, claim=FALLBACK_CLAIM, is_fallback=True)
         return replace(self, phase=Phase.FAILED, reason=reason)
 
     def without(self, targets: Iterable[Target]) -> "Hold | None":
@@ -266,7 +275,8 @@ def _parse(hold_id: str, value: str) -> Hold | None:
     if kind not in tuple(Kind) or phase not in tuple(Phase):
         return None
     targets = tuple(Target(*word.split("=", 1)) for word in words)
-    return Hold(hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase)
+    hold = Hold(hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase)
+    return replace(hold, is_fallback=hold.phase is Phase.FAILED and hold.claim == FALLBACK_CLAIM)
 
 
 def _is_number(text: str) -> bool:

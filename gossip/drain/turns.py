@@ -28,6 +28,7 @@ MAX_DIGITS = 6
 class Condition(IntEnum):
     """How well a host serves in one backend. The host with the lower value deploys first."""
 
+    FAILED = -1  # it is out, and a deploy has failed there; only the order of turns tells this from `OUT`
     OUT = 0  # none of its servers gets requests: they are DOWN, or their deploy has failed
     FAILING = 1  # it still gets requests, but many of them fail, or some of its servers are out
     HEALTHY = 2

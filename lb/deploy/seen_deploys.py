@@ -29,6 +29,7 @@ class SeenDeploy:
         self.progress_at = now  # when another deploy of its backends was last seen with a turn
         self.stopped_since: float | None = None  # since when its release has seemed to be stopped
         self.exempt_in: Collection[str] = ()  # backends in which a stop of its release does not apply
+        self.preceded_on: set[str] = set()  # the members that have installed its release while it waited
 
     @property
     def can_be_cancelled(self) -> bool:
@@ -71,6 +72,8 @@ class SeenDeploys:
             deploy = deploys[hold.id] = known.get(hold.id) or SeenDeploy(member.name, hold, now)
             deploy.is_present = member.is_present
             has_just_failed = deploy.hold.is_in_progress and hold.phase is Phase.FAILED
+            if hold.phase is Phase.CHECKING and deploy.hold != hold:
+                self._note_installed(deploy)
             if deploy.hold != hold or not deploy.backends:
                 deploy.hold, deploy.backends = hold, backends_of(hold, member, config)
             if not hold.is_waiting and not deploy.is_cancellable:
@@ -88,19 +91,29 @@ class SeenDeploys:
 
     def is_cancelled_by(self, deploy: SeenDeploy, failed: SeenDeploy) -> bool:
         """Return whether `failed` cancels `deploy`, provided that `deploy` was waiting when it failed."""
-        if deploy.member == failed.member or deploy.hold.release != failed.hold.release:
-            return False
-        if set(deploy.backends).isdisjoint(failed.backends):
+        if not _may_be_one_rollout(deploy, failed):
             return False
         # Without a name, a deploy that follows another one on its host is taken for the rollback.
         follows_another = any(not each.hold.is_waiting for each in self._by_member[deploy.member].values())
         return bool(deploy.hold.release) or not follows_another
+
+    def _note_installed(self, installed: SeenDeploy) -> None:
+        for deploy in self:
+            if deploy.hold.is_waiting and _may_be_one_rollout(deploy, installed):
+                deploy.preceded_on.add(installed.member)
 
     def _cancel_after(self, failed: SeenDeploy, failed_at: float) -> None:
         for deploy in self:
             was_waiting = deploy.hold.is_waiting and deploy.seen_at <= failed_at
             if was_waiting and self.is_cancelled_by(deploy, failed):
                 deploy.cancellation = deploy.cancellation or failure_text(failed)
+
+
+def _may_be_one_rollout(one: SeenDeploy, other: SeenDeploy) -> bool:
+    """Return whether two deploys bring the same release, or no named one, to two hosts of a backend."""
+    if one.member == other.member or one.hold.release != other.hold.release:
+        return False
+    return not set(one.backends).isdisjoint(other.backends)
 
 
 def failure_text(failed: SeenDeploy) -> str:

@@ -3,13 +3,18 @@
 The first of these rules that applies decides:
 
 1. A deploy that is cancelled must end (`lb.deploy.seen_deploys`).
-2. A stopped release is rejected (`lb.deploy.backend_hosts`), unless the host is out or already runs it. Only
-   failed deploys stop a rollback, because a host with the older release may be down for any reason.
-3. A host that is out of rotation needs no turn.
+2. A stopped release is rejected (`lb.deploy.backend_hosts`), unless it is a repair or the host already runs
+   it. Only failed deploys stop a rollback, because a host with the older release may be down for any reason.
+3. A repair needs no turn.
 4. Any other host waits until fewer deploys are ahead than the limit allows. The deploys of unhealthy hosts go
    first, and an unhealthy host without a deploy lowers the limit by one.
 5. If such hosts use up the limit, a healthy host gives their deploys `APPEAR_TIME` to appear. Then the
    healthy hosts deploy one at a time, with a warning, so that a rollback can start on any host.
+
+A deploy is a *repair* if its host gets no requests, and the cause lies in what the host runs: a deploy has
+failed there, or the host stays DOWN while the new release works on another host. Being DOWN is not enough,
+because a database outage takes down every host. So on a site that is completely down, the first hosts take
+turns, and the others follow at once when the release has proved to be the cure.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,6 +25,7 @@ from gossip.drain.turns import Condition, Deploy, Turn, turn
 from gossip.phrases import listed
 from lb.deploy.backend_hosts import Backend, Host, Snapshot
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys, failure_text
+from lb.policy.view import ServerView
 
 APPEAR_TIME = 5.0
 """Seconds after the latest deploy has appeared in which the deploys of unhealthy hosts may still follow."""
@@ -30,6 +36,11 @@ Two load balancers that disagree about the health of two hosts would otherwise b
 """
 RECHECK_TIME = 2.5
 """Seconds for which a stop must last if it rests on health alone. A server is DOWN until its first check."""
+LASTING_TIME, LASTING_CHECKS = 5, 2
+"""Seconds, and health check intervals, for which two hosts must differ in health to rule out a shared fault.
+
+A shared fault reaches the servers one by one, and they also recover one by one.
+"""
 MAX_NAMES = 3
 
 
@@ -46,15 +57,15 @@ def turn_report(
     arrivals = [other.seen_at for other in seen if not own.keys().isdisjoint(other.backends)]
     deploy.last_arrival = max(deploy.last_arrival, *arrivals)
     release = deploy.hold.release
-    deploy.exempt_in = {
-        name for name, h in own.items() if h.condition is Condition.OUT or h.release == release
-    }
+    repairs = {name for name, host in own.items() if _is_repair(deploy, host, snapshot.backend(name))}
+    deploy.exempt_in = repairs | {name for name, host in own.items() if host.release == release}
     if failed := _failure_since_start(deploy, request, seen, snapshot):
         deploy.cancellation = deploy.cancellation or failure_text(failed)
     if (report := rejection(deploy, request, seen, snapshot)) is not None:
         return report
-    reports = [_report_in(snapshot.backend(name), host, deploy, snapshot.now) for name, host in own.items()]
-    report = max(reports, key=_urgency)
+    queues = [name for name in own if name not in repairs]
+    reports = [_report_in(snapshot.backend(name), own[name], deploy, snapshot.now) for name in queues]
+    report = max(reports, key=_urgency, default=Report(Verdict.YES))
     if release and report.verdict is Verdict.YES:
         seen.newest |= {name: release for name in own if not snapshot.backend(name).has_release(release)}
     return report
@@ -107,14 +118,45 @@ def _failure_since_start(
     return None
 
 
+def _is_repair(deploy: SeenDeploy, host: Host, backend: Backend) -> bool:
+    """Return whether `host` gets no requests, for a cause that is not shared by all hosts."""
+    if host.condition is not Condition.OUT:
+        return False
+    if host.failed_holds:
+        return not any(view.is_usable for view in host.views)  # a fallback may be serving
+    if not all(map(_is_lasting, host.views)):
+        return False
+    peers = (peer for peer in backend.hosts.values() if _has_succeeded_on(peer, deploy))
+    return any(view.health.is_up and _is_lasting(view) for peer in peers for view in peer.views)
+
+
+def _has_succeeded_on(peer: Host, deploy: SeenDeploy) -> bool:
+    """Return whether `peer` is healthy after a complete deploy of the release that `deploy` installs."""
+    if peer.condition.is_unhealthy or not peer.is_undisturbed:
+        return False
+    if deploy.hold.release:
+        return peer.release == deploy.hold.release
+    return peer.name in deploy.preceded_on
+
+
+def _is_lasting(view: ServerView) -> bool:
+    """Return whether a server has been UP or DOWN for a while, and its last health check agrees."""
+    minimum = max(LASTING_TIME, LASTING_CHECKS * view.check_interval)
+    return view.unchanged_for >= minimum and not view.check.is_changing
+
+
+def _priority(host: Host) -> Condition:
+    """Return the condition by which `host` is queued. In a shared outage, failed hosts still go first."""
+    has_failed = host.condition is Condition.OUT and host.failed_holds
+    return Condition.FAILED if has_failed else host.condition
+
+
 def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> Report:
-    """Apply rules 3 to 5 in one backend."""
-    if host.condition is Condition.OUT:
-        return Report(Verdict.YES)
+    """Apply rules 4 and 5 in one backend."""
     holds = [(each, hold) for each in backend.hosts.values() for hold in each.holds if hold.is_in_progress]
     if not all(hold.is_waiting for _, hold in holds):
         deploy.progress_at = now
-    deploys = [Deploy(each.name, hold, each.condition) for each, hold in holds]
+    deploys = [Deploy(each.name, hold, _priority(each)) for each, hold in holds]
     if now >= deploy.progress_at + PRIORITY_TIME:
         deploys = [Deploy(each.member, each.hold) for each in deploys]
     own = next(each for each in deploys if (each.member, each.hold) == (host.name, deploy.hold))
@@ -130,7 +172,8 @@ def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> 
     if len(unavailable) < backend.limit:
         return Report(Verdict.YES)
     unhealthy = f"{backend.name} is unhealthy on {_names(unavailable)}"
-    if host.condition is Condition.HEALTHY and now < deploy.last_arrival + APPEAR_TIME:
+    may_wait = _priority(host) in (Condition.HEALTHY, Condition.OUT)  # the others may be failing requests
+    if may_wait and now < deploy.last_arrival + APPEAR_TIME:
         return Report(Verdict.QUEUED, f"{unhealthy}: a deploy there would go first")
     return Report(Verdict.YES, warning=f"{unhealthy}, so this deploy exceeds max_unavailable")
 
@@ -139,7 +182,7 @@ def _unavailable(backend: Backend, own: Host, deploy: SeenDeploy) -> list[Host]:
     """Return the hosts that use up the limit without having a deploy in progress."""
     taken_out = {host.name for host in backend.taken_out_by(deploy.hold.release)}
     # If `own` fails requests too, the fault may be everywhere, and the repair should not be slowed down.
-    worse = (host for host in backend.hosts.values() if host.is_present and host.condition < own.condition)
+    worse = (host for host in backend.hosts.values() if host.is_present and _priority(host) < _priority(own))
     # A host without servers and without a failed deploy may no longer be meant to run the service.
     names = taken_out | {host.name for host in worse if host.has_servers or host.failed_holds}
     return [host for host in backend.hosts.values() if host.name in names and not host.is_deploying]

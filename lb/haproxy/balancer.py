@@ -52,6 +52,11 @@ class HAProxyBalancer:
         """The servers of the current plan, by their names in HAProxy."""
         return self._servers
 
+    @property
+    def config(self) -> ParsedConfig | None:
+        """The configuration that was last requested, if any."""
+        return self._config
+
     async def apply(self, plan: Plan) -> None:
         """Request the configuration for `plan`. If it cannot be rendered, the current one stays."""
         self._target.admin_states.note_plan(self._use_plan(plan), self._servers)
@@ -82,7 +87,9 @@ class HAProxyBalancer:
     def _pass_holds_on(self) -> None:
         held = self._held
         when_idle = (each for each in held.servers - held.stopping if self._may_abort_requests(each.backend))
-        self._target.admin_states.disable(_names(held.servers), _names(when_idle), _names(held.unknown))
+        self._target.admin_states.disable(
+            _names(held.servers), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
+        )
 
     def _may_abort_requests(self, backend: str) -> bool:
         """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""

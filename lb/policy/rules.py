@@ -27,8 +27,12 @@ probably the one that is cut off.
 then servers that should be drained stay in rotation until enough others are serving. These are the backend's
 *last servers*, and `LastServerRank` chooses them. During that time, servers whose members have left stay
 configured and drained for as long as they respond, so that one of them can take over. The only exception is a
-server whose address was taken over: it is always removed. Nor is a server ever a last server while a deploy
-is changing it, or after that deploy has failed.
+server whose address was taken over: it is always removed. Nor is a server chosen while a deploy is changing
+it, or after that deploy has failed.
+
+**Fallbacks.** A deploy can fail its health check through no fault of the release: the database is down, or
+the server is a replica. If a backend has no working server even with its last servers, such *fallbacks*
+become last servers too. Their health checks then decide which of them get requests.
 
 The functions here do no I/O and change nothing. `lb.policy.server_set` combines their results, and its
 `_keeps_line` makes the final decision on a removal.
@@ -163,9 +167,12 @@ def is_responsive(server: TrackedServer, inputs: PolicyInputs, now: float) -> bo
     return is_presumed_healthy and not server.is_missing and server.member not in inputs.suspects
 
 
-def count_serving(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float, at_most: int) -> int:
+def count_serving(servers: Collection[TrackedServer], inputs: PolicyInputs, now: float, at_most: int) -> int:
     """Return how many of `servers` are serving and have no reason to be drained, counting up to `at_most`."""
     serving = (s for s in servers if drain_reason(s, inputs) is None and is_serving(s, inputs, now))
+    if any(s.is_fallback and _is_known_to_serve(s, inputs, now) for s in servers if s.holds):
+        # The other servers were down. That they lack a check result after a restart is no sign of recovery.
+        serving = (s for s in serving if _is_known_to_serve(s, inputs, now))
     return len(list(islice(serving, max(at_most, 0))))
 
 
@@ -186,21 +193,54 @@ def keep_last(
     reasons = {server: reason for server in servers if (reason := drain_reason(server, inputs)) is not None}
     if not shortfall:
         return {server.key: reason for server, reason in reasons.items()}, frozenset()
-    candidates = [server for server in reasons if _can_be_last(server, inputs)]
+    usable = [server for server in reasons if _is_usable(server, inputs)]
+    usable.sort(key=lambda server: _rank(server, reasons[server], inputs, now))
+    candidates = [server for server in usable if not (server.hold and server.hold.forbids_traffic)]
     if _has_unchecked_server(servers, inputs):
         candidates = [server for server in candidates if not _may_stop(server, reasons[server], now)]
-    candidates.sort(key=lambda server: _rank(server, reasons[server], inputs, now))
     # The operator's own servers make a deploy possible, but gossip-lb never falls back on them by itself.
-    static = max((inputs.static_servers.get(server.backend, 0) for server in candidates), default=0)
+    static = max((inputs.static_servers.get(server.backend, 0) for server in usable), default=0)
     chosen = enumerate(candidates[:shortfall])
     last = frozenset(server.key for index, server in chosen if not server.hold or index < shortfall - static)
+    fallbacks = [server for server in usable if server.is_fallback]
+    in_rotation = (server for server in servers if server not in reasons or server.key in last)
+    if fallbacks and not static and _needs_fallbacks(in_rotation, fallbacks, inputs, now):
+        last |= {server.key for server in _choose_fallbacks(fallbacks, inputs, now)}
     return {server.key: reason for server, reason in reasons.items() if server.key not in last}, last
 
 
-def _can_be_last(server: TrackedServer, inputs: PolicyInputs) -> bool:
-    """Return whether `server` would get requests if it were not drained, and may safely get them."""
+def _needs_fallbacks(
+    in_rotation: Iterable[TrackedServer], fallbacks: Iterable[TrackedServer], inputs: PolicyInputs, now: float
+) -> bool:
+    """Return whether none of the servers `in_rotation` works. Without a check result, nothing changes."""
+    if any(_is_known_to_serve(server, inputs, now) for server in fallbacks):
+        return not any(_is_known_to_serve(server, inputs, now) for server in in_rotation)
+    return all(inputs.health(server.key).is_down for server in in_rotation if _is_usable(server, inputs))
+
+
+def _choose_fallbacks(
+    ranked: Iterable[TrackedServer], inputs: PolicyInputs, now: float
+) -> list[TrackedServer]:
+    """Return the fallbacks to put into rotation. One with a further cause is used only if no other serves."""
+    chosen, unwanted = [], []
+    for server in ranked:
+        causes = {each.cause for each in exclusions_of(server, inputs.reported)}
+        if causes == {Cause.FAILED_DEPLOY}:
+            chosen.append(server)
+        else:
+            unwanted.append(server)
+    if any(_is_known_to_serve(server, inputs, now) for server in chosen):
+        return chosen
+    return chosen + unwanted[:1]
+
+
+def _is_known_to_serve(server: TrackedServer, inputs: PolicyInputs, now: float) -> bool:
+    return inputs.health(server.key) is not Health.UNKNOWN and is_serving(server, inputs, now)
+
+
+def _is_usable(server: TrackedServer, inputs: PolicyInputs) -> bool:
+    """Return whether `server` would get requests if it were not drained, and is not abandoned."""
     is_excluded = not server.has_weight or inputs.health(server.key) is Health.EXCLUDED
-    is_excluded |= server.hold is not None and server.hold.forbids_traffic
     return not is_excluded and not is_abandoned(server, inputs)
 
 

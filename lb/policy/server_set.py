@@ -44,7 +44,7 @@ from lb.policy.rules import (
     unconfirmed_reason,
 )
 from lb.policy.server_index import ServerIndex
-from lb.policy.tracked_server import MemberObservation, TrackedServer
+from lb.policy.tracked_server import MemberObservation, TrackedServer, is_on_offer
 from lb.policy.validation import HASH_DIGITS, is_safe_name, replaced_name
 
 POLL_INTERVAL = 0.25
@@ -142,7 +142,8 @@ class ServerSet:
                 self._match_restored_servers(observation)
             statuses = {key: observation.status_of(key, status) for key in registrations}
             for key, server_status in statuses.items():
-                if server_status is MemberStatus.ALIVE and self._servers.get(key) is None:
+                is_offered = is_on_offer(status, server_status, observation.holds.get(key, ()))
+                if is_offered and self._servers.get(key) is None:
                     self._track(key, now)
             for server in self._servers.of_member(observation.member):
                 registration = registrations.get(server.key)
@@ -226,6 +227,11 @@ class ServerSet:
     def holds(self) -> Mapping[ServerKey, Hold]:
         """The configured servers that a hold covers, whether they are drained or needed as last servers."""
         return {s.key: s.hold for s in _configured(self._servers.unsteady) if s.hold is not None}
+
+    @property
+    def fallbacks(self) -> frozenset[ServerKey]:
+        """The configured servers whose deploy has failed only because of a health check."""
+        return frozenset(s.key for s in _configured(self._servers.unsteady) if s.is_fallback)
 
     @property
     def unseen(self) -> frozenset[ServerKey]:

@@ -44,6 +44,16 @@ class MemberObservation(Struct, frozen=True):
         return when_drained.get(status, status) if is_drained else status
 
 
+def is_on_offer(member_status: MemberStatus, server_status: MemberStatus, holds: tuple[Hold, ...]) -> bool:
+    """Return whether a server belongs in the configuration, provided that its member advertises it.
+
+    A fallback does although it is drained, because it may be needed after its host has rebooted.
+    """
+    if holds and all(hold.is_fallback for hold in holds):
+        return member_status is MemberStatus.ALIVE
+    return server_status is MemberStatus.ALIVE
+
+
 class TrackedServer:
     """A server that is configured, was configured, or is waiting to be added.
 
@@ -86,9 +96,10 @@ class TrackedServer:
         self, status: MemberStatus, registration: Registration | None, said_by: tuple[str, ...], now: float
     ) -> bool:
         """Record an observation made at `now`, and return whether it changed anything."""
-        if status is MemberStatus.ALIVE and registration is not None:
+        is_offered = is_on_offer(self.member_status, status, self.holds)
+        if is_offered and registration is not None:
             self.is_disowned = False
-        if status is not MemberStatus.ALIVE:
+        if not is_offered:
             # Only a live member's tags are current. For other members, gossip repeats old tags.
             registration = self.registration
         if (status, registration) == (self.status, self.registration):
@@ -122,7 +133,13 @@ class TrackedServer:
     @property
     def is_staying(self) -> bool:
         """Whether the member is alive and advertises this server."""
-        return self.status is MemberStatus.ALIVE and self.registration is not None
+        return self.registration is not None and is_on_offer(self.member_status, self.status, self.holds)
+
+    @property
+    def is_fallback(self) -> bool:
+        """Whether all that forbids requests to the server is a deploy that has failed a health check."""
+        forbidding = [hold for hold in self.holds if hold.forbids_traffic]
+        return bool(forbidding) and all(hold.is_fallback for hold in forbidding)
 
     @property
     def is_steady(self) -> bool:

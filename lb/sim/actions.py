@@ -195,9 +195,9 @@ class SiteActions:
     def _fail_database(self, duration: str) -> Script:
         faults = self._servers.shared_faults
         faults.database_outages += 1
+        faults.has_had_outage = True
         yield float(duration)
         faults.database_outages -= 1
-        faults.database_returned_at = self._cluster.now
 
     def _fail_host(self, name: str, behaviour: str, duration: str) -> Script:
         """Make the servers that now run on a host behave like a bad release for a while."""

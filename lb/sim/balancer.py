@@ -238,7 +238,7 @@ class SimulatedBalancer:
 
     def _disable(self, held: HeldServers) -> None:
         self._held = held
-        self.haproxy.disable([each.key for each in held.servers], [each.key for each in held.unknown])
+        self.haproxy.disable(held)
 
     def _on_new_worker(self) -> None:
         """Schedule the drains to be applied again, because a new HAProxy worker starts without any."""

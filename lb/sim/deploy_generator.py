@@ -14,7 +14,7 @@ from gossip.sim.actions import Link, OperatorCommand, Partition
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
-from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT, NAMED
+from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT, NAMED, STEP_TIMEOUT
 from lb.sim.generator import generate
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL, POOLS
 from lb.sim.servers import Release
@@ -36,7 +36,7 @@ SLOW_SHARE, SLOW_COMMAND_TIME = 0.2, 45.0
 """The fraction of scenarios with a command that outlasts the failure detection, and its duration."""
 PATIENT_SHARE = 0.3
 """The fraction of scenarios whose deploys have `LONG_DRAIN_TIMEOUT`."""
-RELEASES = tuple(each for each in Release if each not in (Release.CLOSES, Release.TRUNCATES))
+RELEASES = tuple(Release)
 """The releases of a rollout. Adding one changes the scenario of every seed."""
 NAMED_SHARE = 0.7
 """The fraction of scenarios whose deploys have ``--release``."""
@@ -54,6 +54,14 @@ AIMED_SHARE = 0.6
 """The fraction of faults that begin within a second after some deploy has entered a certain phase."""
 MAX_OUTAGES = (0.5, 3.0, 12.0, 40.0)
 """Upper bounds for the duration of a fault, in seconds. Each fault uses one of them, chosen at random."""
+OUTAGE_SHARE, DATABASE_OUTAGES = 0.4, (1.0, 4.0, 4.0, 2 * STEP_TIMEOUT, 4 * STEP_TIMEOUT)
+"""The fraction of scenarios in which the database of all hosts fails, and for how many seconds."""
+ERROR_SHARES = (0.0, 0.0, 0.0, 0.001, 0.05, 0.2)
+"""The fractions of requests that fail on every host and with every release."""
+IMPATIENT_SHARE, CLIENT_TIMEOUT = 0.2, 2.0
+"""The fraction of scenarios whose clients give up, and after how many seconds."""
+HOST_FAULTS = (Release.ERRORS, Release.STALLS, Release.CLOSES, Release.TRUNCATES)
+"""The ways in which one host fails requests behind a health check that passes."""
 
 
 def generate_any(seed: int, max_nodes: int) -> Scenario:
@@ -108,14 +116,16 @@ def _acts(servers: list[str], balancers: list[str], rng: Random, *, is_lossy: bo
     ]
     if len(servers) > 2 and rng.random() < REPLACED_SHARE:
         faults += _replacement(servers[-1], old_flags, rng)
-    acts = [*rollout, *others, *faults]
+    outages = [_database_outage(count, rng)] if rng.random() < OUTAGE_SHARE else []
+    acts = [*_traffic(rng), *rollout, *others, *faults, *outages]
     is_undisturbed = not faults and not is_lossy
-    is_healthy = is_undisturbed and release is Release.GOOD and not (is_named and others)
+    is_healthy = is_undisturbed and not outages and release is Release.GOOD and not (is_named and others)
     time_per_deploy = TIME_PER_DEPLOY + (MAX_EXTENSION if has_soak and not is_healthy else 0.0)
     time_per_deploy += LONG_DRAIN_TIMEOUT if is_patient and not is_healthy else 0.0
     end = max(act.at for act in acts) + time_per_deploy * (count + len(others)) + slow_time
     end += 0.0 if is_healthy else RECOVERY_TIME
-    if is_undisturbed and is_named and not others and release in (Release.CRASH, Release.HANG):
+    must_fail = release in (Release.CRASH, Release.HANG) or (has_soak and release is Release.ERRORS)
+    if is_undisturbed and is_named and not others and must_fail:
         limit = deploy_limit(DEFAULT_MAX_UNAVAILABLE, len(servers))
         acts.append(OperatorCommand(at=end, what=f"expect-reached {NEW} {limit}"))
     return [*acts, OperatorCommand(at=end, what=f"expect-deploys {'succeeded' if is_healthy else 'ended'}")]
@@ -162,6 +172,20 @@ def _replacement(late_host: str, flags: list[str], rng: Random) -> list[Operator
     ]
 
 
+def _traffic(rng: Random) -> list[OperatorCommand]:
+    """Return commands for the failures that the site has with any release."""
+    commands = [f"error-rate {rng.choice(ERROR_SHARES)}"]
+    if rng.random() < IMPATIENT_SHARE:
+        commands.append(f"client-timeout {CLIENT_TIMEOUT}")
+    return [OperatorCommand(at=0.0, what=what) for what in commands]
+
+
+def _database_outage(deploys: int, rng: Random) -> OperatorCommand:
+    """Return an outage that begins just before the rollout, or during it."""
+    at = rng.choice((FIRST_DEPLOY_AT - 1, _fault_time(deploys, rng)))
+    return OperatorCommand(at=at, what=f"fail-database {rng.choice(DATABASE_OUTAGES)}")
+
+
 def _fault_time(deploys: int, rng: Random) -> float:
     return round(FIRST_DEPLOY_AT - 1 + rng.random() * TYPICAL_DEPLOY_TIME * rng.randint(1, deploys), 2)
 
@@ -175,6 +199,7 @@ def _fault(at: float, servers: list[str], balancers: list[str], rng: Random) -> 
         f"restart-agent {target} {lasts}",
         f"kill-agent {target} {lasts}",
         f"kill-server {server} {lasts}",
+        f"fail-host {server} {rng.choice(HOST_FAULTS)} {lasts}",
         f"isolate {target} {lasts}",
         f"isolate {balancer} {lasts}",
         f"restart {balancer} {lasts} 0",

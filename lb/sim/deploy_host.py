@@ -7,6 +7,7 @@ command stops the host's server, and starts the new release.
 from __future__ import annotations
 
 from functools import partial
+from math import inf
 from random import Random
 from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
@@ -80,6 +81,7 @@ class SimulatedDeploy:
         self.outcome: DeployOutcome | None = None  # stays None if the process is killed or finds no agent
         self.warnings: list[str] = []
         self.started_at = site.cluster.now
+        self.ended_at = inf
         self._has_output = True
         self.has_seen_own_failure = False  # whether a deploy had failed on its host before its command
         self.command_started_at: float | None = None
@@ -108,7 +110,7 @@ class SimulatedDeploy:
 
     def kill(self) -> None:
         """End the process as SIGKILL does. Its command keeps running."""
-        self.is_running = False
+        self.is_running, self.ended_at = False, self._cluster.now
         self._agents[self.name].owners.discard(self.options.id)
 
     def close_output(self) -> None:

@@ -31,9 +31,10 @@ FRESH_CHECK = (
     "exit code 0 implies a health check after the command, at every load balancer that is not absent"
 )
 MAX_UNAVAILABLE = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
+NOT_WIDENED = "a fault that all hosts share never widens a rollout"
 NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
 LATER_WINS = "on one host, no command starts after the command of a later deploy"
-CONTAINED = "a release that cannot start reaches at most max_unavailable hosts"
+CONTAINED = "a release that fails its deploy reaches at most max_unavailable hosts"
 START_TIME = 12.0
 """Seconds that a deploy may need to publish its hold. Deploys that start closer together have no order."""
 
@@ -75,8 +76,19 @@ class DeployCheck:
         """Check a request that `balancer` sends to `server` now."""
         for deploy in self._deploys:
             is_changing = deploy.is_command_running and deploy.name == server.member
-            if is_changing and not _has_warned(deploy, _SERVING, balancer):
+            if (
+                is_changing
+                and not self._is_superseded(deploy)
+                and not _has_warned(deploy, _SERVING, balancer)
+            ):
                 self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
+
+    def _is_superseded(self, deploy: SimulatedDeploy) -> bool:
+        """Return whether `deploy` was killed, and the operator has deployed again in spite of its command."""
+        later = (
+            each for each in self._deploys if each.name == deploy.name and each.started_at >= deploy.ended_at
+        )
+        return any(each.command_started_at is not None for each in later)
 
     def note_command(self, deploy: SimulatedDeploy) -> None:
         """Check the site at the moment when the command of `deploy` starts."""
@@ -97,10 +109,16 @@ class DeployCheck:
         for name in self._balancers:
             connected = [each for each in running if self._needs_turn(each, name)]
             if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
-                self._fail(MAX_UNAVAILABLE, f"{name} has allowed {', '.join(map(str, connected))}")
+                self._fail(
+                    self._limit_rule(MAX_UNAVAILABLE), f"{name} has allowed {', '.join(map(str, connected))}"
+                )
+
+    def _limit_rule(self, usual: str) -> str:
+        """Return the invariant that a rollout breaks by exceeding its limit."""
+        return NOT_WIDENED if self._site.servers.shared_faults.has_had_outage else usual
 
     def _needs_turn(self, deploy: SimulatedDeploy, balancer: str) -> bool:
-        """Return whether `balancer` is in contact with `deploy`, and had its host in rotation."""
+        """Return whether `balancer` is in contact with `deploy`, whose host had no fault of its own."""
         if _has_warned(deploy, _ABSENT, balancer) or (balancer, deploy) in self._lost:
             return False
         down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.name, -1.0)
@@ -111,7 +129,7 @@ class DeployCheck:
         deploys = (each for each in self._deploys if each.options.id.endswith(RELEASE_SEPARATOR + release))
         hosts = sorted({each.name for each in deploys if each.command_started_at is not None})
         if len(hosts) > at_most:
-            self._fail(CONTAINED, f"{release} has reached {', '.join(hosts)}")
+            self._fail(self._limit_rule(CONTAINED), f"{release} has reached {', '.join(hosts)}")
 
     def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
         """Check the outcome of `deploy`."""

@@ -20,6 +20,7 @@ from gossip.sim.network import NetworkFault
 from lb.sim.deploy_host import DeployCommand, SimulatedDeploy, Site
 from lb.sim.deploy_invariants import DeployCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
+from lb.sim.recovery import RecoveryCheck
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ class Deploys:
         self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
         self._site = Site(cluster, servers, self._agents, log)
         self.check = DeployCheck(self._site, balancers, self.started_so_far)
+        self.recovery = RecoveryCheck(self._site, balancers, self.started_so_far)
 
     def started(self, host: Host) -> None:
         """Start keeping the holds of the agent that has just started on `host`."""

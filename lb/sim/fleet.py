@@ -84,6 +84,7 @@ class BalancerFleet(Counting):
     def ticked(self, now: float) -> None:
         """Let the invariants of deploys inspect the load balancers' member lists."""
         self.deploys.check.note_tick()
+        self.deploys.recovery.note_tick()
 
     def counts(self) -> dict[str, int]:
         """Return the totals of all load balancers. `lb.sim.history` defines the counts of swaps."""

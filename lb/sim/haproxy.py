@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from gossip.sim.schedule import Schedule
+    from lb.policy.holds import HeldServers
     from lb.policy.plan import Plan, Server, ServerKey
     from lb.sim.servers import SocketAddress
 
@@ -107,6 +108,7 @@ class WorkerServer:
     """One server of a worker, with its health check state."""
 
     __slots__ = (
+        "changed_at",
         "check_state",
         "errors",
         "health",
@@ -120,12 +122,14 @@ class WorkerServer:
         "name",
         "outcomes",
         "streak",
+        "was_up",
     )
 
-    def __init__(self, server: Server, *, is_up: bool) -> None:
+    def __init__(self, server: Server, now: float, *, is_up: bool) -> None:
         self.name = ServerName(server.backend, server.name)
         self.line = server
         self.is_up = is_up
+        self.was_up, self.changed_at = is_up, now  # as of the last `note_state`
         self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
         self.is_drained = False
         self.is_disabled = False  # in maintenance
@@ -151,6 +155,11 @@ class WorkerServer:
         """Count an attempt that is no longer in flight."""
         self.in_flight -= 1
         self.outcomes[outcome] += 1
+
+    def note_state(self, now: float) -> None:
+        """Record the time if the server has gone UP or DOWN since the previous call."""
+        if self.is_up is not self.was_up:
+            self.was_up, self.changed_at = self.is_up, now
 
     def begin_maintenance(self) -> None:
         """Stop all requests and health checks."""
@@ -204,8 +213,9 @@ class WorkerServer:
             return Traffic.DOWN
         return Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
 
-    def view(self, old_requests: int) -> ServerView:
+    def view(self, old_requests: int, now: float) -> ServerView:
         """Return the server as `lb.haproxy.balancer` would report it."""
+        self.note_state(now)
         is_changing, reason = self.streak > 0, self.health.value
         check = Check(
             self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
@@ -219,6 +229,7 @@ class WorkerServer:
             requests=self.in_flight,
             responses=errors + self.outcomes[Outcome.SUCCESS] + self.outcomes[Outcome.TRUNCATED],
             errors=errors,
+            unchanged_for=int(now - self.changed_at),
             old_requests=old_requests,
             check_interval=INTER,
         )
@@ -252,7 +263,8 @@ class SimulatedHAProxy:
         self.on_request: Callable[[Server], None] = lambda _: None  # called when a server is sent a request
         # address -> when the latest health check that passed there began
         self.passed_check_at: dict[SocketAddress, float] = {}
-        self.reported_down_at: dict[str, float] = {}  # by member: when a view last had its server DOWN
+        # member -> when a view last had its server DOWN, for another cause than the shared database
+        self.reported_down_at: dict[str, float] = {}
         self._workers_started = 0
         self._disabled: frozenset[ServerKey] = frozenset()  # as in the state file
         self._schedule = schedule
@@ -274,10 +286,9 @@ class SimulatedHAProxy:
         """Drain the servers `keys` and all servers that are no longer configured. Undrain all others."""
         self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._drain, frozenset(keys)))
 
-    def disable(self, keys: Collection[ServerKey], undecided: Collection[ServerKey]) -> None:
-        """Put exactly the servers `keys` into maintenance. The `undecided` servers keep their state."""
-        change = partial(self._disable, frozenset(keys), frozenset(undecided))
-        self._schedule.at(self._schedule.now + DRAIN_DELAY, change)
+    def disable(self, held: HeldServers) -> None:
+        """Put exactly the `held` servers into maintenance. The unknown servers keep their state."""
+        self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._disable, held))
 
     def healths(self, servers: Collection[Server]) -> dict[ServerKey, Health]:
         """Return the health of those `servers` that the current worker has at the same address."""
@@ -298,8 +309,8 @@ class SimulatedHAProxy:
             old.update({name: server.in_flight for name, server in worker.table().items()})
         found = {name: ServerView(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
         for name, server in self._worker.table().items():
-            found[name] = server.view(old[name])
-            if found[name].is_down:
+            found[name] = server.view(old[name], self._schedule.now)
+            if found[name].is_down and server.check_state is not CheckState.FAILED:
                 self.reported_down_at[server.line.member] = self._schedule.now
         return WorkerView(WorkerIdentity(self._workers_started, 0), taken_at, found)
 
@@ -346,7 +357,7 @@ class SimulatedHAProxy:
                 worker.servers[key].line = server
             else:
                 worker.servers[key] = worker_server = WorkerServer(
-                    server, is_up=server.backend not in serving
+                    server, self._schedule.now, is_up=server.backend not in serving
                 )
                 if key in self._disabled:
                     worker_server.begin_maintenance()
@@ -361,18 +372,21 @@ class SimulatedHAProxy:
             worker_server.is_drained = key in keys or key not in present or worker_server.is_disabled
         self._drained = keys
 
-    def _disable(self, keys: frozenset[ServerKey], undecided: frozenset[ServerKey]) -> None:
+    def _disable(self, held: HeldServers) -> None:
         """Do what `lb.haproxy.sync.admin_states` does for held servers."""
         if self._worker is None:
             return
         present, servers = {server.key for server in self._configured}, self._worker.servers
+        keys = frozenset(server.key for server in held.servers)
+        undecided = {server.key for server in held.unknown}
         self._disabled = keys | {key for key in self._disabled if key in undecided or key not in present}
         serving = {each.name.backend for each in servers.values() if each.gets_requests}
         for key, server in servers.items():
             if key in self._disabled and not server.is_disabled:
                 server.begin_maintenance()
             elif server.is_disabled and key not in self._disabled:
-                server.end_maintenance(is_up=server.name.backend not in serving)
+                must_pass = server.name.backend in serving or server.line in held.fallbacks
+                server.end_maintenance(is_up=not must_pass)
                 server.is_drained = key in self._drained
 
     # --- external operations
@@ -396,7 +410,7 @@ class SimulatedHAProxy:
     def _start(self) -> None:
         self._workers_started += 1
         self._worker = worker = SimulatedWorker(
-            {server.key: WorkerServer(server, is_up=True) for server in self._configured}
+            {server.key: WorkerServer(server, self._schedule.now, is_up=True) for server in self._configured}
         )
         for key, worker_server in worker.servers.items():
             if key in self._disabled:
@@ -410,6 +424,7 @@ class SimulatedHAProxy:
     def _check(self, worker: SimulatedWorker, key: ServerKey, worker_server: WorkerServer) -> None:
         if worker is self._worker and worker.servers.get(key) is worker_server:
             now = self._schedule.now
+            worker_server.note_state(now)
             if worker_server.is_disabled:
                 self._schedule.at(now + INTER, partial(self._check, worker, key, worker_server))
                 return

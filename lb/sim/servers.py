@@ -76,7 +76,7 @@ class SharedFaults:
 
     def __init__(self) -> None:
         self.database_outages = 0  # in progress; every health check and every request needs the database
-        self.database_returned_at = -inf
+        self.has_had_outage = False
         self.error_share = 0.0  # the fraction of requests that get a 500, as with one broken URL
 
 

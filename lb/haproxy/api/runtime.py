@@ -159,20 +159,23 @@ class RuntimeApi:
         """
         await self._send(f"set server {require_safe_name(name)} health {health}" for name in servers)
 
-    async def end_maintenance(self, servers: Collection[ServerName]) -> None:
+    async def end_maintenance(
+        self, servers: Collection[ServerName], fallbacks: Collection[ServerName]
+    ) -> None:
         """Move `servers` from maintenance to drained, and make them pass a new health check.
 
         HAProxy calls a server UP as soon as its maintenance ends. That is left as it is for a server without
-        a health check, and in a backend whose requests would otherwise all fail.
+        a health check, and in a backend whose requests would otherwise all fail. The `fallbacks` have failed
+        a health check before, so they must pass one in any case. They may be database replicas.
 
         Raises:
             HAProxyError: the worker does not respond.
         """
         backends = {name.backend for name in servers}
         table = await self.table(backends)
-        must_pass = {
-            name for backend in backends if table.serving(backend) for name in table.checked(backend)
-        }
+        serving = set(filter(table.serving, backends))
+        checked = (name for backend in backends for name in table.checked(backend))
+        must_pass = {name for name in checked if name.backend in serving or name in fallbacks}
         lines = []
         for name in servers:
             line = f"set server {require_safe_name(name)} state drain"

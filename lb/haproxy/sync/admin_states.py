@@ -71,6 +71,7 @@ class AdminStates:
         self._drained: frozenset[ServerName] = frozenset()  # by the policy
         self._disabled: frozenset[ServerName] = frozenset()  # by the policy, for holds
         self._when_idle: frozenset[ServerName] = frozenset()  # maintenance would abort their requests
+        self._fallbacks: frozenset[ServerName] = frozenset()  # leave maintenance as DOWN
         self._undecided: frozenset[ServerName] | None = None  # keep their maintenance; None stands for all
         self._saved: Mapping[ServerName, AdminState] | None = None  # in the state file, if that is known
         self._recent: deque[tuple[float, WorkerRecord]] = deque(
@@ -109,13 +110,19 @@ class AdminStates:
         return self._disabled
 
     def disable(
-        self, servers: Iterable[ServerName], when_idle: Iterable[ServerName], undecided: Iterable[ServerName]
+        self,
+        servers: Iterable[ServerName],
+        when_idle: Iterable[ServerName],
+        undecided: Iterable[ServerName],
+        fallbacks: Iterable[ServerName] = (),
     ) -> None:
         """Put exactly these drained servers into maintenance.
 
         The servers `when_idle` wait until they have no requests. The `undecided` servers stay in maintenance
-        if a previous run of gossip-lb has put them there.
+        if a previous run of gossip-lb has put them there. When the maintenance of the `fallbacks` ends, they
+        get no request before they have passed a health check.
         """
+        self._fallbacks = frozenset(fallbacks)
         self._disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
         self._undecided, self._awaits_decision = frozenset(undecided), False
         self.invalidate()
@@ -292,7 +299,7 @@ class AdminStates:
         runtime = self._haproxy.runtime
         if returning:
             with self._commanding(returning):
-                await runtime.end_maintenance(returning)
+                await runtime.end_maintenance(returning, self._fallbacks)
         for state in COMMAND_ORDER:
             names = [name for name, wanted in commands.items() if wanted is state]
             with self._commanding(names):

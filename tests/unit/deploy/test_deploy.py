@@ -277,6 +277,34 @@ def test_a_release_that_does_not_start_stays_drained_with_its_name_and_the_reaso
     assert outcome.message.endswith("works after all, run 'gossip undrain --service web'.")
 
 
+@pytest.mark.parametrize("in_soak", [False, True])
+@pytest.mark.parametrize("is_ejected", [False, True])
+def test_a_failed_health_check_leaves_a_fallback_but_failed_requests_do_not(host, in_soak, is_ejected):
+    reports = iter([YES] if in_soak else [])
+    host.reports[USE] = lambda _: next(reports, replace(UNHEALTHY, fails_requests=is_ejected))
+    assert_failed(host, host.run(soak=5), Result.UNHEALTHY, "web")
+    assert host.holds[0].is_fallback is not is_ejected
+
+
+@pytest.mark.parametrize(
+    ("replaces", "earlier", "is_fallback"),
+    [
+        (set(), None, True),
+        (set(), hold("running").failed("503", is_fallback=True), True),
+        (set(), hold("failed"), False),
+        ({80}, None, False),
+    ],
+)
+def test_a_failed_command_leaves_a_fallback_only_if_it_has_changed_nothing(
+    host, replaces, earlier, is_fallback
+):
+    if earlier:
+        host.set_hold(earlier)
+    host.exit_code, host.replaces, host.broken = 1, replaces, {80}
+    assert_failed(host, host.run(), Result.COMMAND_FAILED, "web")
+    assert host.holds[0].is_fallback is is_fallback
+
+
 def test_the_reason_for_a_failure_gives_way_to_the_rollback():
     host = VirtualHost(WEB | {"padding": "x" * 390})
     host.set_hold(hold("failed").failed("x" * 40))

@@ -24,6 +24,7 @@ STICKY = {
     "    balance {{ backend.balance }}\n": "    balance roundrobin\n    cookie SRV insert indirect nocache\n",
     "}} check\n": "}} check cookie {{ server.name }}\n",
 }
+HTTP_CHECK = {"timeout check {{ config.timeout_check }}": "timeout check 60s\n    option httpchk GET /"}
 AGENT_RUNNING, AGENT_ENABLED = 0x01, 0x04
 
 
@@ -102,8 +103,7 @@ async def test_a_hold_survives_a_restart_of_gossip_lb_until_its_member_is_known(
 async def test_a_server_is_down_after_its_hold_until_a_new_check_passes(site):
     # One successful check makes the server UP, so the checks get no response until the gate opens.
     gate = Gate(is_open=True)
-    http_check = {"timeout check {{ config.timeout_check }}": "timeout check 60s\n    option httpchk GET /"}
-    async with held_site(site, http_check, gate) as held:
+    async with held_site(site, HTTP_CHECK, gate) as held:
         await eventually_async(lambda: gate.requests >= 4)
         gate.close()
         await held.hold()
@@ -113,6 +113,19 @@ async def test_a_server_is_down_after_its_hold_until_a_new_check_passes(site):
         gate.open()
         await eventually_async(partial(held.has, Traffic.ACTIVE))
         assert await held.target.admin_states.set_by_operator() == {}
+
+
+async def test_a_fallback_must_pass_a_check_although_its_backend_has_no_other_server(site):
+    gate = Gate()
+    async with held_site(site, HTTP_CHECK, gate) as held:
+        await held.hold()
+        await held.target.haproxy.runtime.set_states([ServerName("web", "b")], AdminState.MAINT)
+        await held.balancer.drain(())
+        await held.balancer.disable(HeldServers(fallbacks=frozenset(held.plan.servers)))
+        await held.target.admin_states.reconcile()
+        assert await held.has(Traffic.DOWN)
+        gate.open()
+        await eventually_async(partial(held.has, Traffic.ACTIVE))
 
 
 async def test_maintenance_waits_for_a_request_that_it_would_abort(site):

@@ -8,7 +8,7 @@ from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Kind, Phase
 from lb.deploy.backend_hosts import ABSENT_TIME, REBOOT_TIME, StoppedRelease
 from lb.deploy.seen_deploys import SeenDeploys
-from lb.deploy.turn_report import APPEAR_TIME, PRIORITY_TIME, RECHECK_TIME
+from lb.deploy.turn_report import APPEAR_TIME, LASTING_TIME, PRIORITY_TIME, RECHECK_TIME
 from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
@@ -110,12 +110,63 @@ def test_a_deploy_without_an_agent_keeps_its_turn_for_a_while_and_then_counts_as
 # --- hosts that are out
 
 
-def test_hosts_that_are_out_need_no_turn():
-    balancer = Balancer(4)
+@pytest.mark.parametrize(("view", "verdict"), [(MAINTENANCE, YES), (DOWN, YES), (UP, QUEUED)])
+def test_a_host_whose_deploy_has_failed_needs_no_turn_unless_it_serves(view, verdict):
+    balancer = Balancer()
     fail_deploy(balancer, "b")
-    balancer.show("c", DOWN)
+    balancer.show("b", view)
     balancer.hold("a", Phase.RUNNING)
-    assert [balancer.turn(name).verdict for name in "dbc"] == [QUEUED, YES, YES]
+    assert balancer.turn("b").verdict is verdict
+
+
+@pytest.mark.parametrize("hold_id", ["x", V2])
+def test_hosts_take_turns_while_all_are_down(hold_id):
+    balancer = Balancer(0, dict.fromkeys("abcd", WEB | {"rel.web": "v1"}), max_unavailable="2")
+    for name in "abcd":
+        balancer.show(name, DOWN, unchanged_for=3600)
+    assert [balancer.turn(name, hold_id).verdict for name in "abcd"] == [YES, YES, QUEUED, QUEUED]
+
+
+def test_a_shared_outage_neither_ends_a_stop_nor_lets_a_host_overtake_the_failed_host():
+    balancer = Balancer()
+    fail_deploy(balancer, "a", "f:v2")
+    for name in "abc":
+        balancer.show(name, DOWN)
+    assert balancer.turn("b", V2).verdict is CANCELLED
+    balancer.hold("b", None, V2)
+    assert [balancer.turn(name, V1).verdict for name in "bac"] == [QUEUED, YES, QUEUED]
+
+
+@pytest.mark.parametrize(
+    ("release", "up_for", "down_for", "check_interval", "verdict"),
+    [
+        ("v1", LASTING_TIME, LASTING_TIME, 0.5, YES),
+        ("v1", LASTING_TIME - 1, 3600, 0.5, QUEUED),
+        ("v1", 3600, LASTING_TIME - 1, 0.5, QUEUED),
+        ("v1", 3600, 19, 10.0, QUEUED),
+        ("v0", 3600, 3600, 0.5, QUEUED),
+    ],
+    ids=["rollback", "outage ends", "outage begins", "rare checks", "untried release"],
+)
+def test_a_host_needs_no_turn_if_it_stays_down_while_the_release_works_elsewhere(
+    release, up_for, down_for, check_interval, verdict
+):
+    balancer = Balancer(3, {"a": WEB | {"rel.web": release}})
+    balancer.show("a", UP, unchanged_for=up_for, check_interval=check_interval)
+    balancer.show("b", DOWN, unchanged_for=down_for, check_interval=check_interval)
+    balancer.hold("c", Phase.RUNNING)
+    assert balancer.turn("b", V1).verdict is verdict
+
+
+def test_a_release_without_a_name_is_known_to_work_once_a_deploy_ahead_has_passed_its_soak():
+    balancer = Balancer()
+    balancer.show("a", UP, unchanged_for=3600)
+    balancer.show("b", DOWN, unchanged_for=3600)
+    balancer.hold("c", Phase.RUNNING)
+    for phase in (Phase.RUNNING, Phase.CHECKING, None):
+        assert balancer.turn("b").verdict is QUEUED
+        balancer.hold("a", phase)
+    assert balancer.turn("b").verdict is YES
 
 
 def test_hosts_that_fail_requests_go_first_but_take_turns():
@@ -280,6 +331,7 @@ EVIDENCE = {
 )
 def test_a_release_is_stopped_if_its_host_stays_unhealthy_after_its_deploy(evidence, tags):
     balancer = Balancer(3, {"a": tags})
+    balancer.serve("b", 200)
     EVIDENCE[evidence](balancer)
     assert balancer.turn("b", V2).verdict is PENDING
     balancer.wait(RECHECK_TIME)
@@ -318,8 +370,9 @@ def test_errors_stop_a_release_only_while_they_are_recent_and_exceed_those_of_ot
     assert balancer.stopped_releases() == []
 
 
-def test_a_release_that_is_stopped_during_a_drain_does_not_start_unless_that_host_was_out():
+def test_a_release_that_is_stopped_during_a_drain_does_not_start_unless_it_is_a_repair():
     balancer = Balancer(4)
+    fail_deploy(balancer, "c")
     balancer.show("c", DOWN)
     for name in "cb":
         balancer.turn(name, V2)

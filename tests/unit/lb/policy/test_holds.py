@@ -20,8 +20,8 @@ def held(phase, target=Target("web"), tags=WEB, *, kind=Kind.DEPLOY, since=1, **
     return with_holds(tags, [Hold("abc123", kind, phase, since, (target,), **more)])
 
 
-def decided(views=None, **members):
-    """Return the policy after these members, whose servers are all UP, have got these tags."""
+def decided(views=None, healths=None, **members):
+    """Return the policy after these members, UP unless in `healths`, have got these tags."""
     rig, decisions = Rig(members=tuple(members)), reconciler()
     for name, tags in members.items():
         rig.retag(name, 2, **with_holds(tags, []))
@@ -31,7 +31,9 @@ def decided(views=None, **members):
         rig.retag(name, 3, **tags)
     decisions.begin(rig.node, NOW)
     decisions.note_servers(views or {})
-    decisions.handle_timeout({server.key: Health.UP for server in decisions.plan.servers}, NOW)
+    decisions.handle_timeout(
+        {server.key: (healths or {}).get(server.member, Health.UP) for server in decisions.plan.servers}, NOW
+    )
     return decisions
 
 
@@ -94,6 +96,48 @@ def test_an_operators_own_server_replaces_a_held_server_if_it_can_take_requests(
     }
     can_replace = traffic in (Traffic.ACTIVE, Traffic.BACKUP, Traffic.STANDBY)
     assert bool(decided(views, a=held(Phase.DRAINING)).held(NOW).servers) is can_replace
+
+
+FALLBACK = held(Phase.FAILED, is_fallback=True)
+DRAINING_FALLBACK = FALLBACK | Hold("next", Kind.DEPLOY, Phase.DRAINING, 2, (Target("web"),)).tags
+RUNNING_FALLBACK = FALLBACK | Hold("next", Kind.DEPLOY, Phase.RUNNING, 2, (Target("web"),)).tags
+
+
+@pytest.mark.parametrize(
+    ("own", "own_health", "peer", "peer_health", "fallbacks"),
+    [
+        pytest.param(FALLBACK, Health.IDLE, WEB, Health.DOWN, "a", id="no other server"),
+        pytest.param(FALLBACK, Health.DOWN, FALLBACK, Health.UP, "ab", id="all have failed"),
+        pytest.param(FALLBACK, Health.UP, WEB, Health.UP, "", id="peer has recovered"),
+        pytest.param(FALLBACK, Health.IDLE, held(Phase.DRAINING), Health.UP, "", id="peer is kept"),
+        pytest.param(FALLBACK, Health.IDLE, WEB, Health.UNKNOWN, "", id="reload while drained"),
+        pytest.param(FALLBACK, Health.UP, WEB, Health.UNKNOWN, "a", id="reload while serving"),
+        pytest.param(held(Phase.FAILED), Health.IDLE, WEB, Health.DOWN, "", id="other failure"),
+        pytest.param(DRAINING_FALLBACK, Health.UP, FALLBACK, Health.UP, "b", id="can be spared"),
+        pytest.param(DRAINING_FALLBACK, Health.UP, WEB, Health.DOWN, "a", id="cannot be spared"),
+        pytest.param(RUNNING_FALLBACK, Health.UP, WEB, Health.DOWN, "", id="command runs"),
+    ],
+)
+def test_fallbacks_are_in_rotation_only_while_no_other_server_works(
+    own, own_health, peer, peer_health, fallbacks
+):
+    found = decided(healths={"a": own_health, "b": peer_health}, a=own, b=peer).held(NOW)
+    assert names(found.fallbacks) == {(name, 80) for name in fallbacks}
+    assert (("a", 80) in names(found.servers)) is ("a" not in fallbacks)
+
+
+def test_an_operators_own_server_is_preferred_to_a_fallback():
+    views = {ServerName("web", "static"): ServerView(Traffic.BACKUP)}
+    assert not decided(views, a=FALLBACK).last_servers
+
+
+def test_a_fallback_that_joins_after_a_reboot_is_configured_and_disabled():
+    rig, decisions = Rig(members=("a", "b")), reconciler()
+    rig.retag("a", 2, **FALLBACK)
+    rig.retag("b", 2, **WEB)
+    decisions.begin(rig.node, 0.0)
+    decisions.handle_timeout({}, NOW)
+    assert names(decisions.held(NOW).servers) == {("a", 80)}
 
 
 def test_a_restored_server_keeps_its_state_for_a_while_until_gossip_mentions_its_member():

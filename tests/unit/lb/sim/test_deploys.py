@@ -8,11 +8,13 @@ from gossip.drain.protocol import TAG, VERSION
 from gossip.sim.actions import OperatorCommand
 from gossip.sim.scenario import Scenario, read_scenario
 from lb.deploy import turn_report
+from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
 from lb.queries.hold_inquiry import FreshCheck
 from lb.sim.deploy_generator import generate_any, generate_deploys
-from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST
+from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST, NOT_WIDENED
+from lb.sim.recovery import RECOVERS
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
 
@@ -118,6 +120,44 @@ def test_command_does_not_run_if_the_only_balancer_goes_absent_at_the_end_of_the
         "in-phase running 0 isolate @ 70", "gossip-deploy n1 good 1 0 patient", servers=2, duration=70.0
     )
     assert results(scenario) == [Result.NOT_STARTED]
+
+
+def rollout_in_outage(seconds, flags=""):
+    return site((4.0, f"fail-database {seconds}"), *everywhere("errors", f"soak {flags}"), duration=35.0)
+
+
+def last_host_fails_in_outage():
+    return site((4.0, "fail-database 20"), "gossip-deploy n1 good 1 0 check", servers=1, duration=32.0)
+
+
+@pytest.mark.parametrize("seconds", [4, 25])
+@pytest.mark.parametrize("flags", ["", "check as=v2"])
+def test_a_bad_release_reaches_one_host_during_a_database_outage(seconds, flags):
+    assert len(reached(outcomes(rollout_in_outage(seconds, flags)), "")) == 1
+
+
+def test_a_host_whose_deploy_failed_in_an_outage_serves_when_the_database_returns():
+    assert results(last_host_fails_in_outage()) == [Result.UNHEALTHY]
+
+
+@pytest.mark.parametrize("flags", ["", "as=v1"])
+def test_a_fix_for_a_site_that_is_down_is_tried_on_one_host_and_then_runs_on_all_at_once(flags):
+    crashes = [(3.0, f"kill-server n{number} 1000") for number in (1, 2, 3, 4)]
+    deploys = outcomes(site(*crashes, f"rollout n1,n2,n3,n4 4 0 good 12 0 {flags}", servers=4, duration=45.0))
+    first, *others = sorted(deploys, key=lambda each: each.command_started_at)
+    assert first.command_ended_at < others[0].command_started_at
+    assert others[-1].command_started_at < others[0].command_ended_at
+    assert {each.outcome.result for each in deploys} == {Result.OK}
+
+
+def test_recovery_invariant_fails_without_fallbacks(monkeypatch):
+    monkeypatch.setattr(rules, "_needs_fallbacks", lambda *_: False)
+    assert play(last_host_fails_in_outage())[0].rule == RECOVERS
+
+
+def test_shared_fault_invariant_fails_if_no_host_that_is_down_needs_a_turn(monkeypatch):
+    monkeypatch.setattr(turn_report, "_is_repair", lambda _, host, *__: host.condition is turns.Condition.OUT)
+    assert play(rollout_in_outage(4))[0].rule == NOT_WIDENED
 
 
 def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):

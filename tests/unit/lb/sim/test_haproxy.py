@@ -21,7 +21,7 @@ from tests.unit.lb.sim.test_invariants import play
     ],
 )
 def test_drained_server_is_not_reported_as_plain_up(checks, ready, drained):
-    server = WorkerServer(SERVER, is_up=True)
+    server = WorkerServer(SERVER, 0.0, is_up=True)
     for refusal in checks:
         server.record_check(refusal)
     assert server.reported_health is ready
