@@ -39,6 +39,7 @@ from lb.sim.responder import SimulatedResponder
 from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, is_container_host
 from lb.sim.routing import RoutingCheck
 from lb.sim.servers import ServerProcess, Servers
+from lb.sim.traffic_monitor import TrafficMonitor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
     from lb.policy.decision import PlanStep
+    from lb.policy.ejection import EjectionEvent
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
     from lb.queries.open_queries import PendingResponse
@@ -92,6 +94,7 @@ class SimulatedBalancer:
         log: deque[str],
     ) -> None:
         self.history = SwapHistory()
+        self.ejections = 0
         self.reconciler: Reconciler | None = None  # None while its process is down
         self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
         self._cluster = cluster
@@ -132,15 +135,18 @@ class SimulatedBalancer:
         self.reconciler.start_from(self._configured, now)
         self.reconciler.begin(host.node, now)
         self._applied, self._held = (None, frozenset()), None
-        self._responder = SimulatedResponder(
-            self._cluster, host, self.reconciler, self.haproxy, self._respond
-        )
+        monitor = TrafficMonitor(self._cluster, host, self.reconciler, self.haproxy, self._note_ejection)
+        self._responder = SimulatedResponder(self._cluster, host, self.reconciler, monitor, self._respond)
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
         self.wake_soon()
 
     def stop(self) -> None:
         """Stop the load balancer process. HAProxy keeps running, and the server list is kept."""
+        if self.reconciler is not None and Cause.EJECTED in self.reconciler.draining.values():
+            # This is the work of `lb.haproxy.failover.watchdog`.
+            draining = self.reconciler.draining.items()
+            self.haproxy.drain([key for key, cause in draining if cause is not Cause.EJECTED])
         self._leaves.clear()
         self.reconciler = self._responder = None
 
@@ -174,6 +180,12 @@ class SimulatedBalancer:
             self._responder.observe(effects)
         if self.reconciler.observe(effects, self._local_time(host)):
             self.wake_soon()
+
+    def _note_ejection(self, event: EjectionEvent) -> None:
+        verb = "ejects" if event.ejection else "ends the ejection of"
+        self._log.append(f"{self._cluster.now:9.3f}  {self._host.name} {verb} {event.server}: {event.change}")
+        self.ejections += event.ejection is not None
+        self.wake_soon()
 
     def _respond(self, response: PendingResponse) -> None:
         assert response.leave is not None, "not a response to a leave"

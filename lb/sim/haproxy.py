@@ -19,7 +19,16 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from lb.policy.health import Health
-from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
+from lb.policy.view import (
+    AttemptCounters,
+    Check,
+    CheckState,
+    ServerName,
+    ServerView,
+    Traffic,
+    WorkerIdentity,
+    WorkerView,
+)
 from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
 
 if TYPE_CHECKING:
@@ -50,6 +59,7 @@ RESTART_TIME = 0.3
 """Seconds for which HAProxy is unavailable during a restart."""
 SERVER_TIMEOUT = 10.0
 """Seconds after which a request to a server that hangs gets a 504."""
+_FAULTS = (Outcome.NO_CONNECTION, Outcome.CLOSED, Outcome.TIMED_OUT, Outcome.TRUNCATED)
 _CHECK_STATES = {
     None: CheckState.PASSED,
     ConnectFailure.REFUSED: CheckState.REFUSED,
@@ -121,6 +131,7 @@ class WorkerServer:
         "line",
         "name",
         "outcomes",
+        "retried",
         "streak",
         "was_up",
     )
@@ -140,6 +151,7 @@ class WorkerServer:
         self.errors = 0  # consecutive failed connections
         self.in_flight = 0
         self.outcomes = Counter[Outcome]()  # of the attempts that have ended
+        self.retried = 0  # failed attempts that were followed by another one
 
     @property
     def address(self) -> SocketAddress:
@@ -220,7 +232,7 @@ class WorkerServer:
         check = Check(
             self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
         )
-        errors = self.outcomes[Outcome.ERROR] + self.outcomes[Outcome.TIMED_OUT]
+        errors = self.outcomes[Outcome.ERROR]
         return ServerView(
             self.traffic,
             self.reported_health,
@@ -229,9 +241,20 @@ class WorkerServer:
             requests=self.in_flight,
             responses=errors + self.outcomes[Outcome.SUCCESS] + self.outcomes[Outcome.TRUNCATED],
             errors=errors,
+            attempts=self._attempts(),
             unchanged_for=int(now - self.changed_at),
             old_requests=old_requests,
             check_interval=INTER,
+        )
+
+    def _attempts(self) -> AttemptCounters:
+        outcomes = self.outcomes
+        return AttemptCounters(
+            started=outcomes.total() + self.in_flight,
+            retried=self.retried,
+            faults=sum(outcomes[each] for each in _FAULTS),
+            server_aborts=outcomes[Outcome.TRUNCATED],
+            client_aborts=outcomes[Outcome.ABANDONED],
         )
 
 
@@ -511,7 +534,7 @@ class SimulatedHAProxy:
     ) -> None:
         server.end_attempt(Outcome.NO_CONNECTION)
         server.record_connect_failure(failure)
-        self._retry(request, worker, "503: no connection")
+        self._retry(request, worker, server, "503: no connection")
 
     def _finish(
         self,
@@ -535,7 +558,7 @@ class SimulatedHAProxy:
         if outcome is Outcome.ABANDONED:
             self._end(request, worker, ABANDONED)
         elif outcome is Outcome.CLOSED and request.is_idempotent:
-            self._retry(request, worker, NO_RESPONSE)
+            self._retry(request, worker, server, NO_RESPONSE)
         elif outcome is Outcome.CLOSED:
             self._end(request, worker, NO_RESPONSE)
         else:
@@ -549,15 +572,18 @@ class SimulatedHAProxy:
             return
         server.end_attempt(Outcome.CLOSED)
         if request.is_idempotent:
-            self._retry(request, worker, "502: no answer")
+            self._retry(request, worker, server, "502: no answer")
         else:
             self._end(request, worker, CUT_OFF)
 
-    def _retry(self, request: SimulatedRequest, worker: SimulatedWorker, reason: str) -> None:
+    def _retry(
+        self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer, reason: str
+    ) -> None:
         request.retries -= 1
         if request.retries < 0:
             self._end(request, worker, reason)
         else:
+            server.retried += 1
             self._dispatch(request, worker)
 
     def _end(self, request: SimulatedRequest, worker: SimulatedWorker, reason: str) -> None:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryReceived
 from gossip.sim.host import PauseMode
-from lb.policy.error_rate import ErrorRates
 from lb.queries.open_queries import DrainQueries
 
 if TYPE_CHECKING:
@@ -19,12 +18,8 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
     from lb.policy.snapshot import Policy
-    from lb.policy.view import Servers
     from lb.queries.open_queries import PendingResponse
-    from lb.sim.haproxy import SimulatedHAProxy
-
-IDLE_INTERVAL = 1.0
-"""Seconds between two readings of the error counters while no query is open."""
+    from lb.sim.traffic_monitor import TrafficMonitor
 
 
 class SimulatedResponder:
@@ -38,23 +33,17 @@ class SimulatedResponder:
         cluster: Cluster,
         host: Host,
         policy: Policy,
-        haproxy: SimulatedHAProxy,
+        monitor: TrafficMonitor,
         on_leave: Callable[[PendingResponse], None],
     ) -> None:
         self._cluster = cluster
         self._host = host
         self._node = host.node
-        self._haproxy = haproxy
+        self._monitor = monitor
         self._on_leave = on_leave
-        self._error_rates = ErrorRates()
-        self._queries = DrainQueries(policy, self._error_rates, self._now)
+        self._queries = DrainQueries(policy, monitor.error_rates, monitor.now, monitor.history)
         policy.on_member.append(self._queries.observe)
         self._is_polling = False
-        self._read_counters()
-
-    @property
-    def _now(self) -> float:
-        return self._cluster.now + self._host.offset
 
     def observe(self, effects: Sequence[Effect]) -> None:
         """Take the agent's effects."""
@@ -65,21 +54,10 @@ class SimulatedResponder:
     def receive(self, query: IncomingQuery) -> None:
         """Take one query."""
         assert self._node is not None, "a responder without an agent"
-        self._queries.add(query, self._node.member(query.source_node), self._now)
+        self._queries.add(query, self._node.member(query.source_node), self._monitor.now)
         if not self._is_polling:
             self._is_polling = True
             self._cluster.schedule.at(self._cluster.now, self._poll)
-
-    def _read(self) -> Servers | None:
-        if (view := self._haproxy.view(self._now)) is None:
-            return None
-        self._error_rates.observe(view)
-        return view.servers
-
-    def _read_counters(self) -> None:
-        if self._host.node is self._node:
-            self._read()
-            self._cluster.schedule.at(self._cluster.now + IDLE_INTERVAL, self._read_counters)
 
     def _poll(self) -> None:
         host, node = self._host, self._host.node
@@ -87,7 +65,7 @@ class SimulatedResponder:
         if node is None or node is not self._node or not self._is_polling:
             return
         if host.stall is PauseMode.NONE:
-            for response in self._queries.respond(self._read(), self._now):
+            for response in self._queries.respond(self._monitor.read(), self._monitor.now):
                 if response.leave is not None:
                     self._on_leave(response)
                     continue
@@ -95,4 +73,6 @@ class SimulatedResponder:
                     with suppress(LocalProtocolError):  # this query has timed out
                         node.respond(query, response.payload, host.local_time(self._cluster.now))
                 self._cluster.driver.flush(host)
-        self._cluster.schedule.at(self._cluster.now + self._queries.poll_interval(self._now), self._poll)
+        self._cluster.schedule.at(
+            self._cluster.now + self._queries.poll_interval(self._monitor.now), self._poll
+        )

@@ -12,7 +12,7 @@ from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
 from lb.queries.hold_inquiry import FreshCheck
-from lb.sim.deploy_generator import generate_any, generate_deploys
+from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST, NOT_WIDENED
 from lb.sim.recovery import RECOVERS
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
@@ -120,6 +120,15 @@ def test_command_does_not_run_if_the_only_balancer_goes_absent_at_the_end_of_the
         "in-phase running 0 isolate @ 70", "gossip-deploy n1 good 1 0 patient", servers=2, duration=70.0
     )
     assert results(scenario) == [Result.NOT_STARTED]
+
+
+@pytest.mark.parametrize("fault", HOST_FAULTS)
+def test_a_host_that_fails_requests_is_ejected_and_returns_after_its_repair(fault):
+    failure, fleet = play(site(f"fail-host n1 {fault} 12", duration=30.0))
+    balancer = fleet.by_host["n0"]
+    assert failure is None, failure.detail
+    assert balancer.ejections
+    assert not balancer.reconciler.draining
 
 
 def rollout_in_outage(seconds, flags=""):

@@ -1,0 +1,90 @@
+"""Polls a simulated HAProxy, and runs the real error rates, ejection and release history on virtual time.
+
+On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.ejections` and `lb.status.reporter` do this.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING
+
+from gossip.sim.host import PauseMode
+from lb.deploy.backend_hosts import Snapshot
+from lb.deploy.release_history import ReleaseHistory
+from lb.policy.ejection import Ejector
+from lb.policy.error_rate import ErrorRates
+from lb.policy.rotation import Cause
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from gossip.sim.cluster import Cluster
+    from gossip.sim.host import Host
+    from lb.policy.ejection import EjectionEvent
+    from lb.policy.reconciler import Reconciler
+    from lb.policy.view import Servers
+    from lb.sim.haproxy import SimulatedHAProxy
+
+POLL_INTERVAL = 0.2
+"""Seconds between two polls, as on a real load balancer with traffic."""
+RELEASE_INTERVAL = 1.0
+"""Seconds between two updates of the release history."""
+
+
+class TrafficMonitor:
+    """Polls for the load balancer on `host`, until its process stops. `on_ejection` gets each change."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        host: Host,
+        policy: Reconciler,
+        haproxy: SimulatedHAProxy,
+        on_ejection: Callable[[EjectionEvent], None],
+    ) -> None:
+        self.error_rates = ErrorRates()
+        self.history = ReleaseHistory()
+        self._cluster = cluster
+        self._host = host
+        self._node = host.node
+        self._policy = policy
+        self._haproxy = haproxy
+        self._on_ejection = on_ejection
+        self._ejector = Ejector(self.error_rates)
+        self._recorded_at = -inf
+        self._poll()
+
+    @property
+    def now(self) -> float:
+        """The time on the host's clock."""
+        return self._cluster.now + self._host.offset
+
+    def read(self) -> Servers | None:
+        """Return HAProxy's servers, or None while HAProxy is not running."""
+        if (view := self._haproxy.view(self.now)) is None:
+            return None
+        self.error_rates.observe(view)
+        return view.servers
+
+    def _poll(self) -> None:
+        if self._host.node is not self._node:
+            return
+        self._cluster.schedule.at(self._cluster.now + POLL_INTERVAL, self._poll)
+        if self._host.stall is not PauseMode.NONE or (servers := self.read()) is None:
+            return
+        self._eject(servers)
+        if self.now >= self._recorded_at + RELEASE_INTERVAL:
+            self._record_releases(servers)
+
+    def _eject(self, servers: Servers) -> None:
+        events = self._ejector.update(self._policy.snapshot, servers, self._policy.config.backends, self.now)
+        if events:
+            self._policy.exclude(Cause.EJECTED, ((key, None) for key in self._ejector.ejected.values()))
+        for event in events:
+            self._on_ejection(event)
+
+    def _record_releases(self, servers: Servers) -> None:
+        self._recorded_at = self.now
+        snapshot = Snapshot(self._policy.snapshot, servers, self.error_rates, self.history, self.now)
+        for backend in snapshot.unproven_backends():
+            snapshot.record_releases(backend)
