@@ -18,6 +18,7 @@ from the ejection.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -91,7 +92,8 @@ class _Tally(Struct, frozen=True, gc=False):
         return _Tally(self.since, self.own + own, self.peers + peers)
 
 
-class _Record(Struct, gc=False):
+@dataclass(slots=True)
+class _Record:
     """What is known about one server."""
 
     view: ServerView

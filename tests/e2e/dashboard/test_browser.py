@@ -110,7 +110,7 @@ def test_healthy_server_of_a_failed_agent_is_shown_as_held_with_the_release_cond
 @pytest.mark.parametrize("width", [1280, 390])
 def test_failing_backend_leads_the_dashboard_at_any_width(tmp_path, width):
     with Site(tmp_path) as site, playwright.sync_playwright() as driver:
-        site.add_balancer()
+        site.add_balancer("[lb.backend.web]\neject = false\n")
         site.add_host(flags={"tag": "rel.web=v42"}, application=STATIC)
         site.add_host().fail_requests(1)
         browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
