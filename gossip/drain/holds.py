@@ -111,7 +111,6 @@ class Hold(Struct, frozen=True):
     claim: int = 1
     keeps_serving: bool = False  # the owner has announced that a target has no server to replace it
     reason: str = ""  # why the deploy has failed, if that is known
-    is_fallback: bool = False  # the deploy has failed only because of a health check
 
     @property
     def release(self) -> str:
@@ -127,8 +126,7 @@ class Hold(Struct, frozen=True):
     def value(self) -> str:
         """The value of the hold's tag."""
         phase = self.phase + (SERVING_MARK if self.keeps_serving else "")
-        claim = FALLBACK_CLAIM if self.is_fallback else self.claim
-        return " ".join(map(str, (self.kind, phase, self.since, claim, *self.targets)))
+        return " ".join(map(str, (self.kind, phase, self.since, self.claim, *self.targets)))
 
     @property
     def tags(self) -> dict[str, str]:
@@ -150,6 +148,11 @@ class Hold(Struct, frozen=True):
     def forbids_traffic(self) -> bool:
         """Whether a target may not even serve as the last server of its backend, unless `is_fallback`."""
         return self.phase in (Phase.RUNNING, Phase.FAILED) and not self.keeps_serving
+
+    @property
+    def is_fallback(self) -> bool:
+        """Whether the deploy has failed only because of a health check."""
+        return self.phase is Phase.FAILED and self.claim == FALLBACK_CLAIM
 
     @property
     def is_in_progress(self) -> bool:
@@ -183,9 +186,8 @@ class Hold(Struct, frozen=True):
 
     def failed(self, reason: str, *, is_fallback: bool = False) -> "Hold":
         """Return the hold of a deploy that has failed."""
-        if is_fallback:
-            return replace(self, phase=Phase.FAILED, reason=reason, claim=FALLBACK_CLAIM, is_fallback=True)
-        return replace(self, phase=Phase.FAILED, reason=reason)
+        claim = FALLBACK_CLAIM if is_fallback else self.claim
+        return replace(self, phase=Phase.FAILED, reason=reason, claim=claim)
 
     def without(self, targets: Iterable[Target]) -> "Hold | None":
         """Return the hold without the servers of `targets`, or None if it covers nothing else."""
@@ -275,8 +277,7 @@ def _parse(hold_id: str, value: str) -> Hold | None:
     if kind not in tuple(Kind) or phase not in tuple(Phase):
         return None
     targets = tuple(Target(*word.split("=", 1)) for word in words)
-    hold = Hold(hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase)
-    return replace(hold, is_fallback=hold.phase is Phase.FAILED and hold.claim == FALLBACK_CLAIM)
+    return Hold(hold_id, Kind(kind), Phase(phase), int(since), targets, int(claim), phase != marked_phase)
 
 
 def _is_number(text: str) -> bool:

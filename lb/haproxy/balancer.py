@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.renderer import ConfigRenderer
@@ -86,10 +87,19 @@ class HAProxyBalancer:
 
     def _pass_holds_on(self) -> None:
         held = self._held
-        when_idle = (each for each in held.servers - held.stopping if self._may_abort_requests(each.backend))
+        disabled = held.servers - {each for each in held.fallbacks if self._checks_fallbacks(each.backend)}
+        when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
         self._target.admin_states.disable(
-            _names(held.servers), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
+            _names(disabled), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
         )
+
+    def _checks_fallbacks(self, backend: str) -> bool:
+        """Return whether the fallbacks of `backend` are only drained, so that their health checks go on.
+
+        After maintenance, a promoted replica would first have to pass ``rise`` checks.
+        """
+        proxy = self._config.proxies.get(backend) if self._config else None
+        return proxy is not None and _may_select_primary(proxy) and not _has_persistence(proxy)
 
     def _may_abort_requests(self, backend: str) -> bool:
         """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""
@@ -236,6 +246,17 @@ def _render(renderer: ConfigRenderer, plan: Plan) -> ParsedConfig | RenderError:
     except ConfigError as error:
         return RenderError(str(error))
     return RenderError("; ".join(problems)) if problems else parse_config(content)
+
+
+def _may_select_primary(proxy: Proxy) -> bool:
+    """Return whether `proxy` is a TCP service whose health check can tell a primary from its replicas."""
+    return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
+
+
+def _has_persistence(proxy: Proxy) -> bool:
+    """Return whether a rule of a TCP service can send new connections to a drained server."""
+    rules = (line for line in proxy.effective_lines if line.words[0] in ("stick", "persist", "use-server"))
+    return any(" ".join(line.words) != use_server_rule(proxy.section.name) for line in rules)
 
 
 def _check_settings(proxy: Proxy) -> dict[str, object]:

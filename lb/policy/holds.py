@@ -13,7 +13,7 @@ class HeldServers(NamedTuple):
     servers: frozenset[Server] = frozenset()
     stopping: frozenset[Server] = frozenset()  # those that a deploy stops now, whatever requests they have
     unknown: frozenset[Server] = frozenset()  # gossip has not mentioned their members since the start
-    fallbacks: frozenset[Server] = frozenset()  # not in `servers`: they may serve after a new health check
+    fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
 
 
 def holds_by_server(member: MemberState) -> dict[ServerKey, tuple[Hold, ...]]:

@@ -236,7 +236,7 @@ class Reconciler:
             frozenset(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
             self.plan.select(unseen),
-            self.plan.select(self._servers.fallbacks & self.last_servers),
+            self.plan.select(self._servers.fallbacks),
         )
 
     @property

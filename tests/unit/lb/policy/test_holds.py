@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
+from gossip.drain.holds import FALLBACK_CLAIM, Hold, Kind, Phase, Target, with_holds
 from gossip.serf.members import MemberStatus
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
@@ -98,7 +98,7 @@ def test_an_operators_own_server_replaces_a_held_server_if_it_can_take_requests(
     assert bool(decided(views, a=held(Phase.DRAINING)).held(NOW).servers) is can_replace
 
 
-FALLBACK = held(Phase.FAILED, is_fallback=True)
+FALLBACK = held(Phase.FAILED, claim=FALLBACK_CLAIM)
 DRAINING_FALLBACK = FALLBACK | Hold("next", Kind.DEPLOY, Phase.DRAINING, 2, (Target("web"),)).tags
 RUNNING_FALLBACK = FALLBACK | Hold("next", Kind.DEPLOY, Phase.RUNNING, 2, (Target("web"),)).tags
 
@@ -122,7 +122,7 @@ def test_fallbacks_are_in_rotation_only_while_no_other_server_works(
     own, own_health, peer, peer_health, fallbacks
 ):
     found = decided(healths={"a": own_health, "b": peer_health}, a=own, b=peer).held(NOW)
-    assert names(found.fallbacks) == {(name, 80) for name in fallbacks}
+    assert names(found.fallbacks - found.servers) == {(name, 80) for name in fallbacks}
     assert (("a", 80) in names(found.servers)) is ("a" not in fallbacks)
 
 
