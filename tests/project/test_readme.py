@@ -1,4 +1,4 @@
-"""The README's commands work as written, and print the output that the README shows."""
+"""The commands of the README and of the installation page work as written, and all links resolve."""
 
 import os
 import re
@@ -10,18 +10,11 @@ from pathlib import Path
 import pytest
 
 from gossip.version import RELEASE
-from tests.support.readme import README, blocks_of
+from tests.support.readme import README, blocks_of, session_of
 from tests.support.waiting import accepts_connections
 
 ROOT = README.parent
-FENCE = re.compile(r"```console\n(.*?)```", re.DOTALL)
-
-
-def session() -> tuple[list[str], list[str]]:
-    """Return the commands of the README's session and the lines it shows as their output."""
-    (text,) = FENCE.findall(README.read_text())
-    lines = text.splitlines()
-    return [line[2:] for line in lines if line.startswith("$ ")], [x for x in lines if not x.startswith("$ ")]
+INSTALL = ROOT / "docs/howto/install.md"
 
 
 def is_free(host: str) -> bool:
@@ -30,8 +23,8 @@ def is_free(host: str) -> bool:
 
 @pytest.mark.system
 @pytest.mark.skipif(not is_free("127.0.0.1"), reason="AN AGENT IS RUNNING on 127.0.0.1:7373")
-def test_the_session_in_the_readme_prints_what_it_shows() -> None:
-    commands, shown = session()
+def test_the_session_of_two_agents_prints_what_it_shows() -> None:
+    commands, shown = session_of(INSTALL)
     done = subprocess.run(
         ["bash", "-c", "\n".join([*commands, "wait %1"])],
         capture_output=True,
@@ -45,12 +38,12 @@ def test_the_session_in_the_readme_prints_what_it_shows() -> None:
 
 @pytest.mark.system
 @pytest.mark.timeout(300)
-def test_a_clone_installs_and_runs_as_the_readme_says(tmp_path: Path) -> None:
+def test_a_clone_installs_and_runs_as_the_manual_says(tmp_path: Path) -> None:
     clone = tmp_path / "clone"
     others = (".*", "tests", "benchmarks", "docs", "images", "deploy", "build", "dist", "gossip-venv")
     shutil.copytree(ROOT, clone, ignore=shutil.ignore_patterns(*others))
-    (lines,) = blocks_of("Try the agent on one machine")
-    script = "\n".join(lines).replace("\ngossip ", "\ncd ..\ngossip ")
+    (lines,) = blocks_of(INSTALL, "Install with pip")
+    script = "\n".join([*lines, "cd ..", "~/gossip-venv/bin/gossip --version"])
     env = os.environ | {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "HOME": str(tmp_path)}
     done = subprocess.run(
         ["bash", "-ec", script], cwd=clone, env=env, capture_output=True, text=True, timeout=280, check=False
