@@ -102,6 +102,8 @@ class RuntimeUpdater:
             await self._running.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
+            # The comparison below would take a removed server in maintenance for one that an operator added.
+            await runtime.delete([n for n in change.removed if table.states.get(n) is AdminState.MAINT])
         if difference := await self._haproxy.describe_server_mismatch(update.config, ()):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))

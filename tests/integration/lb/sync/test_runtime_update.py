@@ -116,6 +116,22 @@ async def test_removed_server_finishes_its_request_before_it_is_deleted(site: HA
         assert load.tally.sent == 1
 
 
+async def test_server_in_maintenance_is_removed_without_a_reload(site: HAProxySite, caplog) -> None:
+    caplog.set_level("INFO")
+    async with web_servers("a", "b") as ports:
+        both, one = site.content(ports), site.content({"a": ports["a"]})
+        async with site.running(both), applying(site) as applier:
+            await start(site, applier, both)
+            states, held = applier._target.admin_states, [ServerName("web", "b")]
+            states.drain(held)
+            states.disable(held, (), ())
+            await states.reconcile()
+            applier.want(desired(one, "b left"))
+            await eventually_async(lambda: logged(caplog, "lb.swap"))
+            assert await names(site) == {"a"}
+    assert [swap.path for swap in logged(caplog, "lb.swap")] == ["runtime"]
+
+
 async def test_server_that_returns_takes_requests_again(site: HAProxySite) -> None:
     async with web_servers("a", "b") as ports:
         both, one = site.content(ports), site.content({"a": ports["a"]})
