@@ -135,6 +135,7 @@ class Agent:
         self.bugs = BugReporter()
         self.found_tags: Mapping[str, str] = {}  # tags of containers, advertised in addition to `own_tags`
         self.find_tags: FindTags = lambda own, drained: {}
+        self.extra_stats: dict[str, Callable[[], Mapping[str, str]]] = {}  # by section of ``gossip info``
 
     def __dir__(self) -> Sequence[str]:
         """List only the documented attributes, so that completion does not offer the agent's components."""

@@ -127,7 +127,7 @@ async def _bring_back(steps: Steps) -> str:
     deadline = steps.host.now() + options.up_timeout
     unready = list(steps.targets)
     while unready:
-        ready = await steps.wait_for_ready(unready, deadline)
+        ready = unready if options.no_wait else await steps.wait_for_ready(unready, deadline)
         await _release(steps, ready)
         unready = [target for target in unready if target not in ready]
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]
@@ -138,7 +138,10 @@ async def _bring_back(steps: Steps) -> str:
     # A drain or a failed deploy remains if it covers a whole service and the user named only one instance.
     if any(_may_end(hold, options) for hold in held.values()):
         raise RolloutError(Result.UNCONFIRMED, "; ".join(notes))
-    if targets := [target for target in steps.targets if target not in held]:
+    targets = [target for target in steps.targets if target not in held]
+    if targets and options.no_wait:
+        notes.insert(0, f"{labels(targets)} no longer drained")
+    elif targets:
         await steps.warn_without_balancers()
         poll = await steps.wait_until_used(targets, deadline)
         where = f"in rotation at {', '.join(steps.confirmed_by)}" if steps.confirmed_by else "advertised"

@@ -29,6 +29,7 @@ class Options(Struct, frozen=True, kw_only=True):
     require_all_balancers: bool = False
     force: bool = False  # a deploy ignores that its release is stopped; an undrain also ends running deploys
     keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
+    no_wait: bool = False  # whether ``gossip undrain`` skips its checks
 
 
 class Result(StrEnum):

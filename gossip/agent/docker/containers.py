@@ -224,6 +224,14 @@ class Containers:
         """Stop tracking a container."""
         self._by_id.pop(container_id, None)
 
+    def instances(self) -> dict[str, str]:
+        """Return each container's endpoints as ``--service`` values, by short ID, even if it is not ready."""
+        return {
+            key[:12]: " ".join(f"{service}={address}" for service, address in sorted(container.endpoints))
+            for key, container in self._by_id.items()
+            if container.endpoints
+        }
+
     def servers(self, now: float) -> Iterator[ContainerServer]:
         """Yield the endpoints that take traffic."""
         for container in self._by_id.values():

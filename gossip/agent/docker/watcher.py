@@ -105,6 +105,7 @@ class Watcher:
         Raises:
             StartError: the socket is a stale mount, which only a restart of the agent's container renews.
         """
+        self._agent.extra_stats["containers"] = self._containers.instances
         delay = MIN_RECONNECT_DELAY
         while True:
             self._client = EngineClient(first_existing(self._sockets))

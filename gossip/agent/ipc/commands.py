@@ -230,6 +230,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
                 "withheld_lines": str(driver.event_log.withheld),
             },
             "event_handlers": agent.event_scripts.describe() if agent.event_scripts else {},
+            **{section: read() for section, read in agent.extra_stats.items()},
         }
     )
 

@@ -184,6 +184,7 @@ def drain(**flags: Any) -> int:  # noqa: ANN401
     "--force", is_flag=True, help="Also cancel this host's waiting deploys, and undrain during a running one."
 )
 @click.option("--keep-failed", is_flag=True, help="Leave a service drained if its deploy has failed.")
+@click.option("--no-wait", is_flag=True, help="End the drain without any check, as for a removed container.")
 @up_timeout
 @common_options
 def undrain(**flags: Any) -> int:  # noqa: ANN401

@@ -46,6 +46,16 @@ def test_undrain_returns_only_the_services_that_are_ready(host):
     assert outcome.message.endswith("Still drained: web.")
 
 
+def test_undrain_without_waiting_ends_only_the_drain_of_a_removed_instance():
+    host = VirtualHost({"svc.web": "80 82 84"})
+    host.run(drain, "web=80", hold_id="a")
+    host.run(drain, "web=82", hold_id="b")
+    host.tags["svc.web"] = "80 84"
+    assert host.run(undrain, "web=82").exit_code == 124
+    assert host.run(undrain, "web=82", no_wait=True).message == "web=82 no longer drained"
+    assert [each.id for each in host.holds] == ["a"]
+
+
 @pytest.mark.parametrize(
     ("phase", "options", "is_ended"),
     [

@@ -56,6 +56,13 @@ def test_a_health_status_without_a_check_keeps_the_previous_result(before, statu
     assert containers.get(container_id).awaits_health_check
 
 
+def test_instances_are_listed_before_their_container_is_ready():
+    containers, container_id = tracking("starting")
+    assert containers.instances() == {container_id[:12]: "web=:1"}
+    containers.handle_inspection(details("starting"), frozenset(), container_id, 0.0)
+    assert containers.instances() == {}
+
+
 def test_failing_checks_withdraw_a_container_without_an_event():
     containers, _ = tracking("resumed")
     inspect(containers, with_health("unhealthy", failing_streak=1))
