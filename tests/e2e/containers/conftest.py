@@ -39,6 +39,17 @@ def new_site(images: Images) -> Callable[..., ComposeSite]:
 
 
 @pytest.fixture(scope="session")
+def compose_v2(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """A value for DOCKER_CONFIG with which ``docker compose`` is the one from ``make system-peers``."""
+    program = ROOT / ".peers/compose/bin/docker-compose"
+    require(str(program), request.config)
+    plugins = tmp_path_factory.mktemp("docker") / "cli-plugins"
+    plugins.mkdir()
+    (plugins / program.name).symlink_to(program)
+    return str(plugins.parent)
+
+
+@pytest.fixture(scope="session")
 def shared_site(new_site: Callable[..., ComposeSite]) -> Iterator[ComposeSite]:
     """One HAProxy and two web containers for the whole session."""
     with new_site() as made:

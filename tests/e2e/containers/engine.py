@@ -202,6 +202,7 @@ class ComposeSite:
 
     def __init__(self, name: str, images: Images, files: Sequence[str] = ("compose.yaml",)) -> None:
         self.name = name
+        self._compose = compose_command()
         self._files = [part for file in files for part in ("-f", file)]
         # Used if the network publishes ports. The ports are fixed, not 0, so that they survive a load
         # balancer restart.
@@ -235,7 +236,7 @@ class ComposeSite:
 
     def compose(self, *arguments: str, timeout: float = 120.0) -> str:
         """Run Compose on this project."""
-        command = [*compose_command(), "-p", self.name, *self._files, *arguments]
+        command = [*self._compose, "-p", self.name, *self._files, *arguments]
         return run(command, env=self.environment, timeout=timeout)
 
     def up(self, **scale: int) -> float:
@@ -245,11 +246,20 @@ class ComposeSite:
         self.compose("up", "-d", "--no-build", *scales)
         return time.monotonic() - began
 
-    def update(self, service: str) -> None:
-        """Replace a service's containers using deploy/compose/update."""
+    def use_plugin(self, docker_config: str) -> None:
+        """Use the Compose plugin in the directory `docker_config`, from the fixture `compose_v2`."""
+        self._compose = ("docker", "compose")
+        self.environment["DOCKER_CONFIG"] = docker_config
+
+    @property
+    def script_environment(self) -> dict[str, str]:
+        """The variables with which a script's Compose commands apply to this project."""
         files = ":".join(self._files[1::2])
-        env = self.environment | {"COMPOSE_FILE": files, "COMPOSE_PROJECT_NAME": self.name}
-        run(["deploy/compose/update", service], env=env, timeout=300)
+        return self.environment | {"COMPOSE_FILE": files, "COMPOSE_PROJECT_NAME": self.name}
+
+    def update(self, service: str, *flags: str) -> None:
+        """Replace a service's containers using deploy/compose/update."""
+        run(["deploy/compose/update", service, *flags], env=self.script_environment, timeout=300)
 
     def start_stopped(self) -> None:
         """Start the containers that were stopped or killed."""

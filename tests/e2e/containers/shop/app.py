@@ -1,0 +1,59 @@
+"""A web application with the fault that the variable FAULT names, and the commands `migrate` and `worker`.
+
+It exits at once on SIGTERM, so a stop without a drain loses the requests in flight.
+"""
+
+import json
+import os
+import signal
+import socket
+import sys
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+FAULT = os.environ.get("FAULT", "")
+WARM_AT = time.monotonic() + (25 if FAULT == "warm-up" else 0)
+POST_TIME = 0.3
+
+
+def status_of(path: str) -> int:
+    if FAULT == "failing-check" or time.monotonic() < WARM_AT:
+        return 503
+    return 500 if FAULT == "errors" and path != "/healthz" else 200
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 128
+
+    def handle_error(self, *_: object) -> None:
+        """Ignore the connections that health checks reset."""
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_GET(self) -> None:
+        body = json.dumps({"host": socket.gethostname()}).encode()
+        self.send_response_only(status_of(self.path))
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def do_POST(self) -> None:
+        time.sleep(POST_TIME)
+        self.do_GET()
+
+
+def main(command: str = "serve") -> None:
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    os.write(1, f"shop: {command}\n".encode())
+    if command == "serve" and FAULT == "crash":
+        sys.exit("shop: cannot reach the database")
+    if command == "worker":
+        signal.pause()
+    if command == "serve":
+        Server(("127.0.0.1" if FAULT == "loopback" else "", 8000), Handler).serve_forever()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
