@@ -30,6 +30,12 @@ spec:
             - {name: http, containerPort: 8080}
             - {name: gossip-tcp, containerPort: 7946, protocol: TCP}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
+          # Passes once the pod has joined the cluster, so that a wrong seed or key replaces no working pod.
+          startupProbe:
+            exec: {command: [gossip, ready]}
+            periodSeconds: 2
+            timeoutSeconds: 15
+            failureThreshold: 150
           readinessProbe:
             exec: {command: [healthcheck]}
             periodSeconds: 2

@@ -57,9 +57,12 @@ spec:
           command: [python3, /srv/app/app.py]
           ports:
             - {name: http, containerPort: 8000}
+          # Passes once the pod is in rotation. From then on, it does not depend on the load balancers.
           readinessProbe:
-            httpGet: {path: /healthz, port: http}
-            periodSeconds: 2
+            exec:
+              command: [/opt/gossip/bin/gossip, ready, --remember, --check=/healthz, "--rpc-addr=unix:/run/gossip/rpc.sock"]
+            periodSeconds: 10
+            timeoutSeconds: 20
           lifecycle:
             preStop:
               # The agent leaves first, and the load balancers drain the pod. Only then does the web server
