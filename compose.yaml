@@ -41,6 +41,5 @@ volumes:
 
 secrets:
   gossip_key:
-    # The default key is public, so use it only for trials. docs/howto/containers.md shows how to generate a
-    # key.
+    # The default key is public, so use it only for trials. docs/howto/compose.md shows how to make a key.
     file: ${GOSSIP_KEY_FILE:-./images/demo.key}
