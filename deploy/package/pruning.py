@@ -14,6 +14,20 @@ UNUSED_IN_CONTAINERS = (
     *("_pydecimal.py", "_pyio.py", "doctest.py", "mailbox.py", "pdb.py", "pickletools.py", "pydoc.py"),
     *("aifc.py", "argparse.py", "configparser.py", "ftplib.py", "imaplib.py", "nntplib.py", "optparse.py"),
     *("plistlib.py", "smtp*.py", "tarfile.py", "telnetlib.py", "cookiejar.py", "asyncore.py", "pstats.py"),
+    *("bdb.py", "cProfile.py", "cgitb.py", "cmd.py", "compileall.py", "modulefinder.py", "profile.py"),
+    *("pyclbr.py", "symtable.py", "tabnanny.py", "timeit.py", "trace.py", "zipapp.py", "_osx_support.py"),
+    *("asynchat.py", "fileinput.py", "imghdr.py", "mailcap.py", "pipes.py", "poplib.py", "shelve.py"),
+    *("sndhdr.py", "sunau.py", "wave.py", "xdrlib.py", "mime"),
+    # The interpreter has these modules built in.
+    *(
+        "_bootstrap*.py",
+        "_collections_abc.py",
+        "codecs.py",
+        "ntpath.py",
+        "posixpath.py",
+        "site.py",
+        "zipimport.py",
+    ),
     *("asyncio", "_asyncio.*", "_lsprof.*", "mmap.*", "_posixshmem.*"),
     *(
         "_codecs_*",
