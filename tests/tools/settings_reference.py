@@ -79,16 +79,7 @@ RUN = """
 
 `gossip run` reads the agent's variables and files. If the image's `STOPSIGNAL` is not TERM, INT or QUIT, also
 set the variable `GOSSIP_STOP_SIGNAL` to that signal, such as `WINCH`.
-
-A container with `gossip run` differs from the same container without it only in these ways:
-
-- The application gets a stop signal after the drain, which takes at most `leave_timeout`. Further stop
-  signals during the drain are dropped. A terminal's Ctrl-C reaches the application without a drain.
-- The application is not process 1. As with `docker run --init`, a signal without a handler ends it.
-- Under a shell-form `CMD`, the server gets the signals instead of the shell.
-- The agent logs to standard error. It joins, and opens its ports, when a service's port is open. Without a
-  service, it joins at once.
-- If the agent's settings are invalid, the application is stopped, and the exit code is 2.
+See also [what the agent changes in a container](../howto/containers-own-image.md#what-the-agent-changes).
 """
 WITHOUT_EFFECT = """
 ## Settings without an effect

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.engine import ROOT, Standalone, docker
-from tests.e2e.containers.supervision_harness import is_ready
+from tests.e2e.containers.supervision_harness import is_ready, requests_at_servers
 from tests.support.waiting import eventually
 
 NO_PORT = ("-e", "GOSSIP_TAGS=", "-e", "PORT=")
@@ -20,12 +20,6 @@ GET = """import http.client, sys
 connection = http.client.HTTPConnection(sys.argv[1], timeout=10)
 connection.request("GET", "/?delay=" + sys.argv[2])
 print(connection.getresponse().status)"""
-REQUESTS_AT_SERVERS = """python3 -c 'import socket
-master = socket.socket(socket.AF_UNIX)
-master.connect("/run/haproxy/master.sock")
-master.sendall(b"@1 show stat -1 4 -1\\n")
-master.shutdown(socket.SHUT_WR)
-print(sum(int(row.split(",")[4]) for row in master.makefile() if "," in row and row[0] != "#"))'"""
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
@@ -108,8 +102,6 @@ def test_stopped_balancer_finishes_a_slow_request(starter: Callable[[str], Stand
             lambda: web.execute("python3", "-c", GET, "slow-lb:8080", "0") == "200", 60, "the site serves"
         )
         status = pool.submit(web.execute, "python3", "-c", GET, "slow-lb:8080", "4")
-        eventually(
-            lambda: balancer.execute("sh", "-c", REQUESTS_AT_SERVERS) == "1", what="the request has begun"
-        )
+        eventually(lambda: requests_at_servers(balancer) == 1, what="the request has begun")
         balancer.stop()
         assert status.result() == "200"

@@ -1,25 +1,20 @@
-"""Other container setups: a sidecar agent, labelled containers, two load balancers and custom images."""
+"""Other container setups: a sidecar agent, labelled containers and two load balancers."""
 
-import os
 import re
-import shutil
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, ComposeSite, Images, docker
+from tests.e2e.containers.engine import ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
-from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
 SIDECAR = "compose.sidecar.yaml"
 LABELS = "compose.labels.yaml"
-MANUAL = ROOT / "docs" / "howto" / "containers-own-image.md"
 TWO = ("compose.yaml", "compose.two-haproxy.yaml")
 
 
@@ -102,44 +97,3 @@ def test_two_balancers_agree_after_every_change(new_site: Callable[..., ComposeS
             time.sleep(2)
         assert (one.failed, other.failed) == (0, 0), (one.failures, other.failures)
         eventually(lambda: digest(site, "haproxy") == digest(site, "haproxy-2"), what="the digests agree")
-
-
-def documented(language: str) -> str:
-    """Return the code block that a user would copy from the documentation."""
-    (block,) = re.findall(rf"^```{language}\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
-    return block
-
-
-def greeting(site: ComposeSite) -> str:
-    host, port = site.address()
-    try:
-        with urlopen(f"http://{host}:{port}/", timeout=5) as answer:
-            return answer.read().decode()
-    except OSError:
-        return ""
-
-
-@pytest.mark.parametrize("example", ["node", "python", "nginx"])
-def test_custom_image_from_the_documentation_serves_and_leaves(
-    images: Images, agent_image: str, new_site: Callable[..., ComposeSite], tmp_path: Path, example: str
-) -> None:
-    file = ROOT / "docs" / "howto" / "containers" / f"{example}.Dockerfile"
-    assert file.read_text().endswith(f"\n\n{documented('dockerfile')}")
-    own = tmp_path / "Dockerfile"
-    own.write_text(file.read_text().replace("--from=gossip-agent", f"--from={agent_image}"))
-    image = images.build("", tag=f"{images.prefix}-{example}", file=str(own))
-    folder = tmp_path / "my site"
-    folder.mkdir()
-    text = documented("yaml").replace("build: .", f"image: {image}")
-    (folder / "compose.yaml").write_text(text.replace("gossip-haproxy", f"{images.prefix}-haproxy"))
-    shutil.copy(images.key, folder / "gossip.key")
-    os.chown(folder / "gossip.key", 1000, -1)
-    (folder / "gossip.key").chmod(0o600)
-    with new_site(str(folder / "compose.yaml")) as site:
-        site.up()
-        eventually(lambda: greeting(site) == f"hello from {example}\n", 60, "it serves")
-        container, balancer = site.container("app"), site.container("haproxy")
-        assert container.stop() < 10
-        assert container.exit_code == 0
-        assert balancer.members()[container.id] == "left"
-        assert "can read the key" not in balancer.logs

@@ -1,0 +1,3 @@
+#!/bin/sh
+echo "the entrypoint script has run"
+exec "$@"
