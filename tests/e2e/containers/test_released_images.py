@@ -1,0 +1,100 @@
+"""Released Dockerfiles work with the new images, and the new images upgrade a released site."""
+
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+import pytest
+
+from gossip.version import RELEASE
+from lb.demo.load import Tally
+from tests.e2e.containers.build import build_dockerfile
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
+from tests.e2e.containers.load import requests_within
+from tests.e2e.containers.own_images import wait_for_agent
+from tests.e2e.containers.site import is_served_by, names
+from tests.e2e.containers.soak_harness import report
+from tests.support.urls import urlopen
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1200)]
+
+DOCKERFILES = sorted(ROOT.glob("tests/compat/files/dockerfiles-*/*.Dockerfile"))
+LAST_RELEASE = "e1f79a6"
+RATE = 50
+
+
+@pytest.mark.parametrize("file", DOCKERFILES, ids=lambda file: f"{file.parent.name}-{file.stem}")
+def test_released_dockerfile_builds_serves_and_leaves(
+    images: Images, new_site: Callable[..., ComposeSite], tmp_path: Path, file: Path
+) -> None:
+    image = build_dockerfile(images, f"{file.parent.name}-{file.stem}", file.read_text())
+    override = tmp_path / "image.yaml"
+    override.write_text(f"services: {{web: {{image: {image}}}}}")
+    with new_site("compose.yaml", str(override)) as site:
+        site.up()
+        container, balancer = site.container("web"), site.container("haproxy")
+        wait_for_agent(container)
+        container.execute("gossip", "ready", "--wait", "50s")
+        with urlopen(f"http://{balancer.address}:8080/", timeout=30) as response:
+            assert response.read().decode() == f"hello from {file.stem}\n"
+        container.stop()
+        assert container.exit_code == 0
+        assert balancer.members()[container.id] == "left"
+
+
+def versions(site: ComposeSite) -> set[str]:
+    containers = (site.container("haproxy"), *site.containers("web"))
+    return {each.execute("gossip", "--version").split()[0].partition("+")[0] for each in containers}
+
+
+@pytest.mark.needs("history")
+@pytest.mark.parametrize("order", [("haproxy", "web"), ("web", "haproxy")], ids="-".join)
+def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
+    images: Images, new_site: Callable[..., ComposeSite], tmp_path: Path, order: tuple[str, str]
+) -> None:
+    run(["git", "archive", "-o", f"{tmp_path}/release.tar", LAST_RELEASE])
+    run(["tar", "-xf", f"{tmp_path}/release.tar", "-C", str(tmp_path)])
+    released = f"{images.prefix}-{LAST_RELEASE}"
+    for target in order:
+        images.build(
+            target, tag=f"{released}-{target}", file=f"{tmp_path}/images/Dockerfile", context=str(tmp_path)
+        )
+    upgrades = {"haproxy": upgrade_balancer, "web": upgrade_web}
+    with new_site(str(tmp_path / "compose.yaml")) as site:
+        site.environment["IMAGE_PREFIX"] = released
+        site.up(web=3)
+        eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
+        assert versions(site) == {"0.2.0"}
+        site.environment["IMAGE_PREFIX"] = images.prefix
+        for service in order:
+            upgrades[service](site, images)
+        assert versions(site) == {RELEASE}
+
+
+def load_on(site: ComposeSite, images: Images) -> AbstractContextManager[Tally]:
+    """Send GETs and POSTs to the load balancer's name, because its new container may get another address."""
+    return requests_within(site.network, ("haproxy", 8080), RATE, images, "POST", "/?delay=0.1", "20")
+
+
+def upgrade_web(site: ComposeSite, images: Images) -> None:
+    with load_on(site, images) as tally:
+        site.update("web")
+        eventually(lambda: is_served_by(site, names(site)), what="the new containers serve")
+    report("web containers upgraded", tally)
+    assert tally.failed == 0, tally.failures
+
+
+def upgrade_balancer(site: ComposeSite, images: Images) -> None:
+    with load_on(site, images) as tally:
+        began = time.monotonic()
+        site.compose("up", "-d", "--no-build", "--no-deps", "haproxy")
+        eventually(lambda: is_served_by(site, names(site)), what="the new load balancer serves")
+        seconds = time.monotonic() - began
+        site.container("haproxy").execute("gossip", "ready", "--wait", "50s")
+    report("load balancer upgraded", tally, replacement=seconds)
+    statuses = [failure for failure in tally.failures if failure.startswith("status")]
+    assert not statuses, (
+        "connections fail while no HAProxy runs, but the new HAProxy knows its servers at once"
+    )
