@@ -190,7 +190,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     max_unavailable: Annotated[
         str,
         Setting(
-            "How many hosts of a backend may deploy at the same time: a number or a percentage.",
+            "How many hosts of a backend may deploy or be ejected at once: a number or a percentage.",
             "--max-unavailable",
             "LIMIT",
             is_live=True,
@@ -343,7 +343,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
         Setting(
             "Minimum number of servers in each backend. A failure of their agents never removes these last "
             "servers.",
-            default="`min_backends`",
+            default="1",
             at_least=1,
         ),
     ] = None

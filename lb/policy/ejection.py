@@ -14,6 +14,9 @@ requests and serves none. If the requests pile up only on that server, they coun
 **Return.** An ejected server is tried again after `BACKOFF`. It returns earlier if the backend needs it, if
 its peers begin to fail as well, or if it was only slow. A deploy, a drain or a failed health check takes over
 from the ejection.
+
+A server that serves most of its requests still adds capacity. It therefore also returns if the requests pile
+up on its peers, or if other hosts have since used up the limits.
 """
 
 from collections import defaultdict
@@ -45,6 +48,14 @@ MIN_FAILING_TIME = 0.5
 """Seconds for which the failures must go on. A worker that crashes fails its requests all at once."""
 HANG_TIME, PROBATION_HANG_TIME = 5.0, 1.0
 """Seconds without a good response after which a server may count as hung."""
+COLD_HANG_TIME = 20.0
+"""The same for a server that has not served yet. An application may be slow while it warms up."""
+SPARE_TIME = 300.0
+"""Seconds for which an ejection that has not helped is not repeated, unless the server gets much worse."""
+TALLY_TIME, TALLY_FAILURES = 10.0, 100
+"""A tally that is this old and this large starts again, so that it shows when the server gets worse."""
+MIN_WAITING = 10
+"""A backend is assumed to cope with this many waiting requests."""
 PILE_UP_FACTOR = 4
 """A hung server has this many times the waiting requests of its peers. Long polls wait on all servers."""
 PEER_WINDOW = 2.0
@@ -59,6 +70,7 @@ class Change(StrEnum):
     RETRY = "it is tried again"
     NEEDED = "the backend has too few other servers"
     SHARED = "the other servers fail too"
+    OVERLOAD = "requests pile up on the other servers"
     RESPONDS = "it has responded after all"
     SUPERSEDED = "it is drained, down or removed, or ejection is off"
 
@@ -109,6 +121,8 @@ class _Record:
     probation_until: float = 0.0
     longest_silence: float = 0.0  # seconds, of the last ejection that ended with a response
     spared_until: float = 0.0
+    is_warm: bool = False  # it has served a request
+    usual_waiting: int = 0  # the waiting requests of the whole backend when the server was ejected
 
     def describes(self, key: ServerKey | None, deploys: frozenset[str], total: Responses) -> bool:
         """Return whether the server is still the same. A deploy can replace it between two views."""
@@ -122,6 +136,41 @@ class _Record:
     @property
     def has_succeeded(self) -> bool:
         return self.latest.total > self.latest.failed
+
+
+class _Limits:
+    """How many servers of one backend may be ejected. It follows changes of the backend's `records`."""
+
+    def __init__(self, records: Mapping[ServerName, _Record], decisions: PolicySnapshot) -> None:
+        backend = next(iter(records)).backend
+        planned = [server for server in decisions.plan.servers if server.backend == backend]
+        self._records = records.values()
+        self._min_servers = decisions.min_servers
+        self._weighted = sum(server.weight > 0 for server in planned)
+        self._max_hosts = decisions.config.unavailable_limit(backend, len({each.member for each in planned}))
+        self._deploying = {server.member for server in planned if _started_deploys(server, decisions)}
+
+    def allows(self, member: str, *, adds_capacity: bool) -> bool:
+        """Return whether one more server of `member` may be ejected."""
+        if len(self._unavailable() | {member}) > self._max_hosts:
+            return False
+        ejected = sum(record.ejection is not None for record in self._records)
+        return self._serving() - 1 >= max(ejected + 1, self._must_serve(adds_capacity=adds_capacity))
+
+    def needs_back(self, *, adds_capacity: bool) -> bool:
+        """Return whether an ejected server must return, because other servers have left the rotation."""
+        if adds_capacity and len(self._unavailable()) > self._max_hosts:
+            return True
+        return self._serving() < self._must_serve(adds_capacity=adds_capacity)
+
+    def _unavailable(self) -> set[str]:
+        return self._deploying | {each.key[0] for each in self._records if each.key and each.ejection}
+
+    def _serving(self) -> int:
+        return sum(record.is_serving for record in self._records)
+
+    def _must_serve(self, *, adds_capacity: bool) -> float:
+        return max(self._min_servers, self._weighted / 2) if adds_capacity else self._min_servers
 
 
 class Ejector:
@@ -152,7 +201,7 @@ class Ejector:
             by_backend[name.backend][name] = record
         for records in by_backend.values():
             _update_tallies([record for record in records.values() if record.is_serving], now)
-            events += self._end_ejections(records, decisions.min_servers, now)
+            events += self._end_ejections(records, decisions, now)
             events += _begin_ejections(records, decisions, now)
         return events
 
@@ -176,31 +225,35 @@ class Ejector:
                 record = _Record(view, total, key, deploys)
             record.latest = (total - record.total).attempts
             record.view, record.total, record.waiting = view, total, self._rates.waiting(name)
+            record.is_warm |= record.has_succeeded
             yield name, record
 
     def _end_ejections(
-        self, records: Mapping[ServerName, _Record], min_servers: int, now: float
+        self, records: Mapping[ServerName, _Record], decisions: PolicySnapshot, now: float
     ) -> Iterator[EjectionEvent]:
         ejections = {name: record.ejection for name, record in records.items() if record.ejection}
         if not ejections:
             return
         serving = [name for name, record in records.items() if record.is_serving]
         peers = sum((self._rates.recent(name, now, PEER_WINDOW).attempts for name in serving), NO_ATTEMPTS)
+        waiting = sum(records[name].waiting for name in serving)
+        limits = _Limits(records, decisions)
         for name, ejection in ejections.items():
-            record = records[name]
-            if len(serving) < min_servers:
+            record, adds_capacity = records[name], not ejection.own.mostly_fail
+            if limits.needs_back(adds_capacity=adds_capacity):
                 change = Change.NEEDED
             elif _is_shared(ejection, peers):
-                # The ejection itself may have overloaded the peers, so it must not follow again at once.
-                change, record.spared_until = Change.SHARED, now + BACKOFF.initial
+                change, record.spared_until = Change.SHARED, now + SPARE_TIME
+            elif adds_capacity and waiting > PILE_UP_FACTOR * max(record.usual_waiting, MIN_WAITING):
+                change, record.spared_until = Change.OVERLOAD, now + SPARE_TIME
             elif ejection.change is Change.HANGS and record.has_succeeded:
-                change, record.longest_silence = Change.RESPONDS, HANG_TIME + now - ejection.since
+                record.longest_silence = _hang_time(record, ejection.since) + now - ejection.since
+                change, record.spared_until = Change.RESPONDS, now + SPARE_TIME
             elif now >= ejection.since + ejection.duration:
                 change, record.probation_until = Change.RETRY, now + PROBATION_TIME
             else:
                 continue
             record.ejection = None
-            serving.append(name)
             yield EjectionEvent(name, change)
 
 
@@ -216,7 +269,8 @@ def _update_tallies(serving: Sequence[_Record], now: float) -> None:
         if record.failures or own.failed:
             tally = (record.failures or _Tally(now)).plus(own, of_all - own)
             stands_out = tally.own.failure_rate >= tally.peers.failure_rate + MIN_EXCESS
-            record.failures = tally if stands_out else None
+            is_full = tally.own.failed >= TALLY_FAILURES and now >= tally.since + TALLY_TIME
+            record.failures = tally if stands_out and not is_full else None
         if record.waiting and not record.has_succeeded:
             record.silence = (record.silence or _Tally(now)).plus(own, of_all - own)
         else:
@@ -236,21 +290,12 @@ def _begin_ejections(
             candidates.append((name, record.key, ejection))
     if not candidates:
         return
-    backend = candidates[0][0].backend
-    planned = [server for server in decisions.plan.servers if server.backend == backend]
-    host_limit = decisions.config.unavailable_limit(backend, len({server.member for server in planned}))
-    unavailable = {server.member for server in planned if _started_deploys(server, decisions)}
-    unavailable |= {record.key[0] for record in records.values() if record.key and record.ejection}
-    ejected = sum(record.ejection is not None for record in records.values())
-    must_serve = max(decisions.min_servers, (len(serving) + ejected) / 2)
+    limits, waiting = _Limits(records, decisions), sum(record.waiting for record in serving.values())
     for name, (member, _, _), ejection in sorted(candidates, key=lambda each: -each[2].own.failure_rate):
-        if len(serving) - 1 < must_serve:
-            return
-        if member not in unavailable and len(unavailable) >= host_limit:
+        if not limits.allows(member, adds_capacity=not ejection.own.mostly_fail):
             continue
-        unavailable.add(member)
-        record = serving.pop(name)
-        record.retries = _retries(record, now)
+        record = serving[name]
+        record.retries, record.usual_waiting = _retries(record, now), waiting
         record.ejection, record.failures, record.silence = ejection, None, None
         yield EjectionEvent(name, ejection.change, ejection)
 
@@ -264,18 +309,17 @@ def _started_deploys(server: Server, decisions: PolicySnapshot) -> frozenset[str
 
 def _judge(record: _Record, waiting_per_weight: float, now: float) -> Ejection | None:
     """Return the ejection that the server deserves. `waiting_per_weight` describes the peers' requests."""
-    if now < record.spared_until:
-        return None
     retries = _retries(record, now)
-    hang_time = max(PROBATION_HANG_TIME if retries else HANG_TIME, 2 * record.longest_silence)
     has_pile_up = record.waiting > PILE_UP_FACTOR * waiting_per_weight * record.view.weight
-    if record.silence and has_pile_up and _is_silent(record, hang_time, now):
+    if record.silence and has_pile_up and _is_silent(record, _hang_time(record, now), now):
         change, tally = Change.HANGS, record.silence
         own = tally.own + Attempts(record.waiting, record.waiting)
     elif record.failures and record.latest.failed:
         change, tally = Change.FAILS, record.failures
         own = tally.own + Attempts(record.waiting)  # see `ErrorRates.waiting`
     else:
+        return None
+    if now < record.spared_until and not own.mostly_fail:
         return None
     if not retries and now < tally.since + MIN_FAILING_TIME:
         return None
@@ -284,6 +328,14 @@ def _judge(record: _Record, waiting_per_weight: float, now: float) -> Ejection |
     if not is_clearly_worse(own, tally.peers, confidence=DEFAULT_CONFIDENCE if retries else CONFIDENCE):
         return None
     return Ejection(change, own, tally.peers, now, BACKOFF.delay(retries + 1))
+
+
+def _hang_time(record: _Record, now: float) -> float:
+    if now < record.spared_until:
+        return max(HANG_TIME, 2 * record.longest_silence)
+    if _retries(record, now):
+        return PROBATION_HANG_TIME
+    return HANG_TIME if record.is_warm else COLD_HANG_TIME
 
 
 def _is_silent(record: _Record, seconds: float, now: float) -> bool:

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.drain.holds import Kind, Phase
-from lb.policy.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, Change, Ejector
+from lb.policy.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, SPARE_TIME, Change, Ejector
 from lb.policy.rotation import Cause
 from lb.policy.view import AttemptCounters, ServerName, WorkerView
 from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, Balancer
@@ -141,13 +141,60 @@ def test_one_burst_of_errors_ejects_no_server():
     assert site.changes == []
 
 
-def test_a_server_returns_when_its_peers_fail_too_and_is_then_spared_for_a_while():
+def test_a_server_returns_when_its_peers_fail_too():
     site = site_that_has_ejected_a()
     site.errors = dict.fromkeys("abcd", 1)
-    assert site.run(2) == ""
-    site.errors = {"a": 1}
-    site.run(BACKOFF.initial / 2)
+    site.run(2)
     assert site.changes == [Change.FAILS, Change.SHARED]
+
+
+def site_that_has_ejected_a_useful_server():
+    site = Site()
+    site.errors = {"a": 0.2}
+    assert site.run(6) == "a"
+    return site
+
+
+def test_a_useful_server_returns_to_overloaded_peers_and_stays_until_it_mostly_fails():
+    site = site_that_has_ejected_a_useful_server()
+    site.latency = dict.fromkeys("bcd", 2)
+    assert site.run(1) == ""
+    site.latency = {}
+    site.run(120)
+    assert site.changes == [Change.FAILS, Change.OVERLOAD]
+    site.errors = {"a": 1}
+    assert site.run(8) == "a"
+
+
+@pytest.mark.parametrize(
+    "change",
+    [lambda site: site.hold("b", Phase.CHECKING), lambda site: [site.show(each, DOWN) for each in "bc"]],
+)
+def test_only_a_useful_server_returns_when_other_hosts_use_up_the_limits(change):
+    useful, broken = site_that_has_ejected_a_useful_server(), site_that_has_ejected_a()
+    change(useful)
+    change(broken)
+    useful.run(20)
+    assert useful.changes == [Change.FAILS, Change.NEEDED]
+    assert broken.run(2) == "a"
+
+
+def test_a_release_that_warms_up_slowly_is_not_hung():
+    site = Site()
+    site.hold("a", Phase.CHECKING)
+    site.latency = {"a": 15}
+    site.run(30)
+    assert site.changes == []
+
+
+def test_an_old_stall_does_not_delay_the_ejection_of_a_hung_server():
+    site = Site()
+    site.latency = {"a": 14}
+    site.run(6)
+    site.latency = {}
+    site.run(SPARE_TIME + 15)
+    site.latency = {"a": inf}
+    assert site.run(HANG_TIME + 1) == "a"
 
 
 def test_a_server_returns_when_its_backend_needs_it():
