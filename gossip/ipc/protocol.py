@@ -53,6 +53,7 @@ from gossip.ipc.query_bodies import (
     SendQuery,
     SendResponse,
 )
+from gossip.wire.msgpack_compat import PACK_BUFFER_BYTES
 from gossip.wire.object_reader import ObjectReader
 
 IPC_VERSION = 1
@@ -345,5 +346,7 @@ class ClientConversation:
 
 
 def _encode(fields: Fields) -> bytes:
-    encoded: bytes = msgpack.packb(fields, use_bin_type=True, unicode_errors="surrogateescape")
+    encoded: bytes = msgpack.packb(
+        fields, use_bin_type=True, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES
+    )
     return encoded

@@ -1,7 +1,7 @@
 """Serves one IPC client: the handshake, authentication and its requests (docs/protocol 6.1-6.4).
 
 The requests on a connection are handled strictly in order. Each subscription (event stream, log monitor or
-query) has its own task that writes records between the responses. A write lock ensures that the bytes of
+query) has its own task that writes records between the responses. `Output` ensures that the bytes of
 responses and records are never interleaved.
 
 The connection keeps its `ConnectionSlot` up to date, so that the server can choose an idle or unauthenticated
@@ -18,6 +18,7 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
+from gossip.agent.ipc.output import Output
 from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
@@ -57,8 +58,6 @@ MAX_SUBSCRIPTIONS = 64
 """Maximum number of event streams and monitors on one connection."""
 MAX_ASKED_QUERIES = 1024
 """Maximum number of queries that one connection can still respond to. Beyond that, the oldest is dropped."""
-WRITE_TIMEOUT = 60.0
-"""Seconds that a client has to read one response or record before its connection is closed."""
 LEAVE_ANSWER_TIMEOUT = 2.0
 """Seconds that a client has to read the response to `leave` before the agent stops."""
 KEYS_DENIED = (
@@ -90,7 +89,7 @@ class IpcConnection:
         self._limits = limits
         self._feed = feed
         self._delay_refusal = delay_refusal
-        self._writing = trio.Lock()
+        self._output = Output(stream)
         self._is_receiving = False
         self._handshake_done = False
         self._is_authenticated = not self._agent.config.rpc_auth
@@ -132,7 +131,9 @@ class IpcConnection:
             reader.receive_data(chunk)
             while (request := reader.next_request()) is not None:
                 self._slot.since = None
+                self._output.is_response_due = True
                 await self._handle_request(request, nursery)
+                self._output.is_response_due = False
 
     async def _receive(self) -> bytes:
         """Return the next bytes from the client. A client with subscriptions does not count as idle."""
@@ -239,7 +240,7 @@ class IpcConnection:
             wanted = EventFilter.parse(request.body.type)
         except ValueError:
             return INVALID_FILTER
-        stream = EventStream(request.seq, wanted, self._register_query)
+        stream = EventStream(request.seq, wanted, self._register_query, self._output)
         self._subscriptions.append(stream)
         self._feed.add(stream)
         return ""
@@ -351,9 +352,7 @@ class IpcConnection:
         limits.hold(slot, len(data))
         slot.since, before = trio.current_time(), slot.since
         try:
-            async with self._writing:
-                with trio.fail_after(WRITE_TIMEOUT):  # excludes the time spent waiting for the lock
-                    await self._stream.send_all(data)
+            await self._output.write(data)
         finally:
             limits.hold(slot, -len(data))
             slot.since = before

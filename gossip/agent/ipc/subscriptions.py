@@ -14,6 +14,7 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.coalesce import CoalescedEvent, CoalescedEvents
+from gossip.agent.ipc.output import Output
 from gossip.agent.log.handlers import LEVELS, LogRing
 from gossip.agent.supervise import keep_running
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
@@ -30,6 +31,10 @@ QUEUED_RECORDS = 512
 log = logging.getLogger("gossip.agent")
 
 
+class Flush:
+    """A queue entry that makes the writer task finish a partly written record."""
+
+
 class Subscription:
     """A queue of records for the client that subscribed with sequence number `seq`."""
 
@@ -37,7 +42,7 @@ class Subscription:
         self.seq = seq
         self.dropped = 0
         self.is_pumped = False  # True once a task is writing the queued records
-        self._send, self._receive = trio.open_memory_channel[Record](QUEUED_RECORDS)
+        self._send, self._receive = trio.open_memory_channel[Record | Flush](QUEUED_RECORDS)
 
     def offer(self, record: Record) -> None:
         """Queue `record`, or drop it if the queue is full or closed."""
@@ -60,13 +65,16 @@ class Subscription:
         """Write records until closed."""
         with suppress(trio.EndOfChannel, trio.ClosedResourceError):
             while True:
-                await write(encode_record(self.seq, await self._receive.receive()))
+                entry = await self._receive.receive()
+                await write(b"" if isinstance(entry, Flush) else encode_record(self.seq, entry))
 
 
 class EventStream(Subscription):
     """The subscription created by the ``stream`` command."""
 
-    def __init__(self, seq: int, wanted: EventFilter, number: Callable[[IncomingQuery], int]) -> None:
+    def __init__(
+        self, seq: int, wanted: EventFilter, number: Callable[[IncomingQuery], int], output: Output
+    ) -> None:
         """Subscribe to the events that match `wanted`.
 
         `number` registers a query with the stream's connection, and returns the ID for responding to it.
@@ -74,6 +82,20 @@ class EventStream(Subscription):
         super().__init__(seq)
         self.wanted = wanted
         self.number = number
+        self._output = output
+
+    def offer(self, record: Record) -> None:
+        """Write `record` at once if nothing is ahead of it. Otherwise queue it.
+
+        Waking the writer task for each event would take a quarter of a busy agent's CPU time.
+        """
+        is_writer_waiting = self._send.statistics().tasks_waiting_receive > 0
+        if not is_writer_waiting or not self._output.is_idle:
+            super().offer(record)
+            return
+        is_complete = self._output.write_nowait(encode_record(self.seq, record))
+        if not is_complete:
+            self._send.send_nowait(Flush())
 
 
 class EventFeed:

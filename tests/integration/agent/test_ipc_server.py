@@ -14,6 +14,7 @@ import trio
 from gossip.agent.ipc import commands as ipc_commands
 from gossip.agent.ipc import connection as ipc_connection
 from gossip.agent.ipc import listener as rpc_listener
+from gossip.agent.ipc import output as ipc_output
 from gossip.agent.ipc import server as ipc_server
 from gossip.agent.ipc.connection import AUTH_TIMEOUT, MAX_SUBSCRIPTIONS
 from gossip.agent.ipc.server import MAX_CONNECTIONS
@@ -75,7 +76,7 @@ async def test_crashing_command_closes_only_its_connection(monkeypatch, caplog):
 
 
 async def test_a_client_that_does_not_read_is_dropped(monkeypatch, caplog, tmp_path):
-    monkeypatch.setattr(ipc_connection, "WRITE_TIMEOUT", 0.05)
+    monkeypatch.setattr(ipc_output, "WRITE_TIMEOUT", 0.05)
     dropped = "a client does not read its answers"
     unix = f"unix:{tmp_path}/rpc"  # its buffers do not grow
     async with running("a", "127.1.21.41", rpc_addr=unix) as a, ipc(a) as client, ipc(a) as other:
@@ -510,6 +511,23 @@ async def test_slow_client_loses_records_and_does_not_block_others(caplog):
                 await quick.receive()
         warnings = [record for record in caplog.records if "reads too slowly" in record.getMessage()]
         assert len(warnings) == 1
+
+
+@pytest.mark.parametrize("streams", [[7], [7, 8]])
+async def test_events_that_overfill_the_socket_arrive_whole_and_in_order(streams, tmp_path):
+    unix = f"unix:{tmp_path}/rpc"  # its buffers do not grow
+    names = [str(number) for number in range(QUEUED_RECORDS)]
+    async with running("a", "127.1.21.36", rpc_addr=unix) as a, ipc(a) as client:
+        for seq in streams:
+            assert await client.ask("stream", seq, {"Type": "user"}) == ""
+        await trio.testing.wait_all_tasks_blocked()
+        for name in names:
+            a.send_event(name, b"x" * 400, coalesce=False)
+        received = {seq: [] for seq in streams}
+        for _ in range(len(streams) * len(names)):
+            header, event = await client.receive(), await client.receive()
+            received[header["Seq"]].append(event["Name"])
+        assert received == dict.fromkeys(streams, names)
 
 
 async def test_disconnect_removes_the_clients_subscriptions():

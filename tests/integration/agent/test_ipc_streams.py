@@ -1,12 +1,18 @@
 """The bounded queues of IPC subscriptions."""
 
 import logging
+import socket
+from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
-from gossip.agent.ipc.subscriptions import QUEUED_RECORDS, Monitor, Subscription
+from gossip.agent.ipc.output import Output
+from gossip.agent.ipc.subscriptions import QUEUED_RECORDS, EventStream, Monitor, Subscription
 from gossip.agent.log.handlers import LogRing
 from gossip.ipc.bodies import LogLine
+from gossip.ipc.events import EventFilter
+from gossip.ipc.protocol import encode_record
 
 
 async def pumped(subscription):
@@ -22,6 +28,43 @@ async def pumped(subscription):
         await trio.testing.wait_all_tasks_blocked()
         nursery.cancel_scope.cancel()
     return written
+
+
+@asynccontextmanager
+async def idle_event_stream():
+    """Yield an event stream whose writer task is waiting, its output, and the client's socket."""
+    ours, client = socket.socketpair()
+    client.setblocking(False)
+    with client, trio.socket.from_stdlib_socket(ours) as server:
+        output = Output(trio.SocketStream(server))
+        stream = EventStream(1, EventFilter.parse("*"), id, output)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(stream.pump, output.write)
+            await trio.testing.wait_all_tasks_blocked()
+            yield stream, output, client
+            nursery.cancel_scope.cancel()
+
+
+async def test_event_is_written_before_any_task_runs():
+    async with idle_event_stream() as (stream, _, client):
+        stream.offer(LogLine("x"))
+        assert client.recv(100) == encode_record(1, LogLine("x"))
+
+
+@pytest.mark.parametrize("response", [b"", b"stopped"])
+async def test_partly_written_event_is_completed_before_anything_else(response):
+    record = LogLine("x" * 2**20)
+    expected, received = encode_record(1, record) + response, b""
+    async with idle_event_stream() as (stream, output, client), trio.open_nursery() as nursery:
+        stream.offer(record)
+        assert not output.is_idle
+        if response:
+            stream.close()
+            nursery.start_soon(output.write, response)
+        while len(received) < len(expected):
+            await trio.lowlevel.wait_readable(client)
+            received += client.recv(len(expected))
+    assert received == expected
 
 
 async def test_queue_drops_records_over_its_limit():
