@@ -81,6 +81,10 @@ class SerfDelegate:
         """See `Delegate`."""
         return self._broadcasts.has_unsent()
 
+    def needs_full_round(self) -> bool:
+        """See `Delegate`. Of Serf's broadcasts, only user events are always sent directly to all members."""
+        return self._broadcasts.intents.has_unsent or self._broadcasts.queries.has_unsent
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         """See `Delegate`."""
         # As in Serf, the cluster size includes members that SWIM has already removed from its table.

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import BALANCER_ROLE, DRAIN_VERSION, ROLE
+from gossip.swim.config import MAX_RECIPIENTS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
     from gossip.serf.queries import QueryRequest
     from gossip.serf.roster import Roster
     from gossip.swim.member_table import MemberTable
-
-MAX_RECIPIENTS = 64
-"""The most members that get one message directly. Any others get the message by gossip."""
 
 
 class DirectSends:

@@ -25,7 +25,7 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.anti_entropy import AntiEntropy
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.delegate import SerfDelegate
-from gossip.serf.direct import MAX_RECIPIENTS, DirectSends
+from gossip.serf.direct import DirectSends
 from gossip.serf.dispatch import UserMessages
 from gossip.serf.events import UserEvents
 from gossip.serf.intents import Intents
@@ -47,6 +47,7 @@ from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
 from gossip.serf.saved_state import FIRST_START, SavedState
 from gossip.serf.seeds import Seeds
 from gossip.serf.tags import decode_tags, encode_tags
+from gossip.swim.config import MAX_RECIPIENTS
 from gossip.swim.context import Runtime
 from gossip.swim.node import SwimNode
 from gossip.wire.codec import encode

@@ -28,6 +28,8 @@ Five are enough to supply the required confirmations even if some members skip t
 local health is poor.
 """
 
+MAX_RECIPIENTS = 64
+"""The most members that get one message directly. Any others get the message by gossip."""
 DIRECT_RATE = 640
 """The profiles' limit for direct sends, in datagrams per second: ten changes to 64 members each."""
 

@@ -43,6 +43,9 @@ class Delegate(Protocol):
     def has_unsent_broadcasts(self) -> bool:
         """Return whether a queued broadcast of the upper layer has never been sent."""
 
+    def needs_full_round(self) -> bool:
+        """Return whether an unsent broadcast of the upper layer needs more than a repair round."""
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         """Return at most `room` queued user messages that together fit into `budget` bytes.
 

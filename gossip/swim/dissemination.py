@@ -70,6 +70,12 @@ class BroadcastQueue:
         """Whether a queued broadcast has never been sent."""
         return self._size > 0 and bool(self.tiers[0])
 
+    def unsent_keys(self) -> list[str | Address | None]:
+        """Return the keys of the broadcasts that have never been sent."""
+        if not self.has_unsent:
+            return []
+        return [broadcast.key for stack in self.tiers[0].values() for broadcast in stack]
+
     def enqueue(self, data: bytes, *, key: str | Address | None = None, token: int = 0) -> None:
         """Queue `data`, replacing any broadcast that is queued under `key`.
 

@@ -7,6 +7,9 @@ same, so the broadcast crosses the cluster in a few network latencies.
 A round counts as a single transmission. The ticks send the remaining transmissions as usual, and so repair
 what a round loses. A broadcast that gets no round travels by ticks alone.
 
+In a small cluster, the author of a user event or a tag change has sent it to every member (see
+`gossip.serf.direct`). Such a broadcast gets a smaller *repair round*, which replaces lost copies.
+
 Ticks are better under load, because they put many broadcasts into one packet. Three rules fall back to them:
 
 1. Each round takes a token from a bucket. This limits the extra datagrams, whatever peers send.
@@ -19,7 +22,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.swim.config import fast_fanout
+from gossip.swim.config import MAX_RECIPIENTS, fast_fanout
+from gossip.wire.messages import MemberState
 
 if TYPE_CHECKING:
     from gossip.swim.awareness import LocalHealth
@@ -29,6 +33,8 @@ if TYPE_CHECKING:
 
 MAX_BURST_ROUNDS = 8
 """The size of the token bucket. A leave takes three rounds, and a crash up to four."""
+REPAIR_FANOUT = 2
+"""The recipients of a repair round. The rounds of all members together replace 85% of the lost copies."""
 QUIET_PERIOD = 1.0
 """Seconds without a new broadcast after which a node that fell back to ticks has a token again."""
 MAX_LAG_IN_TICKS = 0.5
@@ -62,8 +68,21 @@ class FastGossip:
             self._fall_back(now)
             return
         self._tokens, self._tokens_at = tokens - 1, now
-        fanout = fast_fanout(len(self._table))
+        fanout = fast_fanout(len(self._table)) if self._needs_full_round(now) else REPAIR_FANOUT
         self._piggyback.gossip_to(*self._table.next_gossip_targets(fanout, self._table.is_live_peer))
+
+    def _needs_full_round(self, now: float) -> bool:
+        peers = len(self._table) - 1
+        if not self._config.direct_rate or peers > MAX_RECIPIENTS:
+            return True
+        return self._piggyback.needs_full_round(lambda key: self._is_update(key, now))
+
+    def _is_update(self, key: object, now: float) -> bool:
+        """Return whether the broadcast with this `key` is about a peer that was alive, and still is."""
+        member = self._table.by_name.get(key) if isinstance(key, str) else None
+        if member is None or member is self._table.me:
+            return False
+        return member.state is MemberState.ALIVE and member.since < now
 
     def _fall_back(self, now: float) -> None:
         """Empty the bucket so far that the next token is available after `QUIET_PERIOD`."""

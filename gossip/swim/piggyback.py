@@ -83,6 +83,12 @@ class Piggyback:
         """Return whether a queued broadcast has never been sent."""
         return self._queue.has_unsent or self._delegate.has_unsent_broadcasts()
 
+    def needs_full_round(self, is_update: Callable[[object], bool]) -> bool:
+        """Return whether an unsent broadcast needs a full round. `is_update` exempts a broadcast's key."""
+        if self._delegate.needs_full_round():
+            return True
+        return not all(map(is_update, self._queue.unsent_keys()))
+
     def pending(self) -> bool:
         """Return whether any broadcast is queued."""
         return bool(len(self._queue) or self._delegate.pending_broadcasts())

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import (
     MemberFailed,
     MemberJoined,
@@ -36,7 +35,7 @@ from gossip.sim.errors import InvariantViolationError
 from gossip.sim.invariants.address_change import AddressChangeChecker
 from gossip.sim.invariants.leave import LeaveChecker
 from gossip.sim.observer import Observer
-from gossip.swim.config import fast_fanout
+from gossip.swim.config import MAX_RECIPIENTS, fast_fanout
 from gossip.swim.detector import MAX_CHECKS
 from gossip.swim.fast_gossip import MAX_BURST_ROUNDS
 from gossip.swim.member import Member

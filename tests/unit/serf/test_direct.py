@@ -7,11 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.serf.config import SerfConfig
-from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.queries import QueryRequest
 from gossip.serf.tags import DRAIN_VERSION
-from gossip.swim.config import DIRECT_RATE, SwimConfig
+from gossip.swim.config import DIRECT_RATE, MAX_RECIPIENTS, SwimConfig
 from gossip.swim.effects import SendPacket
+from gossip.swim.fast_gossip import REPAIR_FANOUT
 from gossip.wire.messages import Alive, Dead
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent, UserEvent
 from tests.unit.properties.strategies import PARTS
@@ -134,15 +134,50 @@ def test_news_about_other_members_and_refutations_are_left_to_gossip():
     assert recipients(rig) == []
 
 
+def round_size(change, peers=31, rate=DIRECT_RATE):
+    """Return how many members get `change` at once from a node in a quiet cluster."""
+    swim = SwimConfig(fast_gossip_rate=2, direct_rate=rate, probe_interval=1e6)
+    rig = Rig(SerfConfig(swim=swim), members=[f"n{number}" for number in range(1, peers + 1)])
+    rig.suspect("n2")
+    rig.advance(20.0)
+    rig.forget()
+    change(rig)
+    return len(recipients(rig))
+
+
+@pytest.mark.parametrize(
+    "change", [lambda rig: rig.say(UserEvent(5, "deploy", b"", False)), lambda rig: rig.retag("n1", a="b")]
+)
+def test_news_that_all_members_get_directly_is_forwarded_in_a_repair_round(change):
+    assert round_size(change, peers=MAX_RECIPIENTS) == REPAIR_FANOUT
+    assert round_size(change, peers=MAX_RECIPIENTS + 1) == 8
+    assert round_size(change, rate=0) == 7
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        lambda rig: rig.suspect("n1"),
+        lambda rig: rig.fail("n1"),
+        pytest.param(lambda rig: rig.suspect(ME), id="own refutation"),
+        pytest.param(lambda rig: rig.retag("n2"), id="refutation"),
+        lambda rig: rig.say(JoinIntent(5, "n1"), UserEvent(5, "deploy", b"", False)),
+        lambda rig: rig.say(LeaveIntent(5, "n1")),
+    ],
+)
+def test_other_news_is_forwarded_in_a_full_round(change):
+    assert round_size(change) == 7
+
+
 @given(st.lists(st.lists(PARTS, max_size=3), max_size=8))
 def test_no_datagram_from_a_peer_causes_a_direct_send(datagrams):
-    """Without a rate, the node has no direct sends. With a rate, it must send the same packets."""
-    with_rate, without_rate = rig_with(4), rig_with(4, rate=0)
-    for rig in (with_rate, without_rate):
+    """A node that may send hundreds of datagrams directly sends the same packets as one that may send one."""
+    high_rate, low_rate = rig_with(4), rig_with(4, rate=1)
+    for rig in (high_rate, low_rate):
         for parts in datagrams:
             rig.node.receive_packet(parts, address_of("n1"), rig.now)
             rig.advance(0.6)
-    assert with_rate.emitted(SendPacket) == without_rate.emitted(SendPacket)
+    assert high_rate.emitted(SendPacket) == low_rate.emitted(SendPacket)
 
 
 @given(

@@ -4,11 +4,10 @@ import pytest
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
-from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import LeaveAnnounced, LeaveFinished
 from gossip.serf.leave import INTENT_HEAD_START, LEAVE, LeaveStage
 from gossip.serf.members import MemberStatus
-from gossip.swim.config import SwimConfig
+from gossip.swim.config import MAX_RECIPIENTS, SwimConfig
 from gossip.swim.effects import BroadcastFinished
 from gossip.wire.messages import Ack, Dead, Ping
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from benchmarks.comparison.simulated import RULES, broadcasts
 from gossip.serf.config import SerfConfig
-from gossip.serf.direct import MAX_RECIPIENTS
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions
+from gossip.swim.config import MAX_RECIPIENTS
 from gossip.swim.fast_gossip import QUIET_PERIOD
 from tests.unit.sim.harness import Watcher, advance, agree, block, cluster_of, until
 

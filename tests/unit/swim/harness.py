@@ -107,6 +107,9 @@ class Layer:
     def has_unsent_broadcasts(self) -> bool:
         return self.queue.has_unsent
 
+    def needs_full_round(self) -> bool:
+        return self.queue.has_unsent
+
     def take_broadcasts(self, budget: int, room: int) -> list[bytes]:
         return self.queue.take(budget, 3, room)
 

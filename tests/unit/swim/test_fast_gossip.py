@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.swim.config import SwimConfig, fast_fanout, transmissions
-from gossip.swim.fast_gossip import MAX_BURST_ROUNDS, QUIET_PERIOD
+from gossip.swim.fast_gossip import MAX_BURST_ROUNDS, QUIET_PERIOD, REPAIR_FANOUT
 from gossip.wire.codec import encode
 from gossip.wire.messages import Alive
 from tests.unit.properties.strategies import PARTS
@@ -15,7 +15,6 @@ from tests.unit.swim.harness import Rig, address_of, alive
 
 LAN = SwimConfig.lan()
 PEERS = [f"n{number}" for number in range(1, 32)]
-FANOUT = 7
 
 
 def rested(config=LAN, seconds=60.0):
@@ -37,7 +36,7 @@ def sent_at_once(rig):
 
 def test_new_broadcast_goes_to_several_members_at_once_and_a_duplicate_to_none():
     rig = rested()
-    assert len({packet.to for packet in sent_at_once(rig)}) == FANOUT
+    assert len({packet.to for packet in sent_at_once(rig)}) == REPAIR_FANOUT
     rig.clear_records()
     rig.receive(rig.member("n1").alive)
     assert rig.packets() == []
@@ -48,7 +47,7 @@ def test_round_replaces_only_one_of_the_timed_transmissions():
     sent_at_once(rig)
     rig.advance(5.0)
     targets = [to for _, to in rig.sent(Alive)]
-    assert len(targets) == len(set(targets)) == FANOUT + transmissions(LAN, 32) - 1
+    assert len(targets) == len(set(targets)) == REPAIR_FANOUT + transmissions(LAN, 32) - 1
 
 
 def test_round_skips_members_that_are_gone():
