@@ -13,6 +13,7 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cache
 from types import TracebackType
 from typing import Self, TextIO
 
@@ -37,6 +38,7 @@ MAX_TRACEBACK = 8192
 """Maximum characters in a traceback. The outermost frames are dropped first."""
 
 _STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
+_NEED_QUOTES = frozenset(' "=\\')
 _NAMES = {level: name for name, level in LEVELS.items()}
 _PRIORITIES = {"TRACE": DEBUG, "DEBUG": DEBUG, "INFO": INFO, "WARN": WARNING, "ERR": ERROR}
 
@@ -45,6 +47,7 @@ log = logging.getLogger("gossip.agent")
 Listener = Callable[[int, str], None]
 
 
+@cache
 def level_name(levelno: int) -> str:
     """Return Serf's name of the level at or below `levelno`."""
     return next((_NAMES[level] for level in sorted(_NAMES, reverse=True) if level <= levelno), "TRACE")
@@ -309,7 +312,7 @@ def _truncate(text: str) -> str:
 
 def _quote(text: str) -> str:
     """Return `text` unchanged if it is one plain word, otherwise as a JSON string (ASCII, one line)."""
-    plain = text.isascii() and text.isprintable() and not any(char in ' "=\\' for char in text)
+    plain = text.isascii() and text.isprintable() and _NEED_QUOTES.isdisjoint(text)
     return text if plain and text else json.dumps(text)
 
 

@@ -39,8 +39,11 @@ from gossip.serf.effects import (
     JoinEnded,
     LeaveAnnounced,
     LeaveFinished,
+    MemberJoined,
+    MemberUpdated,
     QueryEffect,
     ResolveSeeds,
+    UserEventReceived,
 )
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import (
@@ -52,14 +55,24 @@ from gossip.swim.effects import (
     SendPacket,
 )
 from gossip.wire.address import Address
-from gossip.wire.messages import PushPull
-from gossip.wire.serf_messages import SerfPushPull
+from gossip.wire.messages import MessageType, PushPull
+from gossip.wire.serf_messages import SerfMessageType, SerfPushPull
 
 MESSAGES_PER_BATCH = 8
 """Number of messages from one datagram that are handled before yielding to other tasks.
 
 This takes 3 ms if each message causes two encrypted replies.
 """
+ANNOUNCEMENTS_PER_BATCH = 48
+"""The same limit for alive messages, join intents and user events, which fill a busy cluster's datagrams.
+
+They request no reply, and nine out of ten are duplicates that take a few microseconds.
+"""
+ANNOUNCEMENT_PREFIXES = (
+    MessageType.ALIVE.byte,
+    bytes((MessageType.USER, SerfMessageType.JOIN)),
+    bytes((MessageType.USER, SerfMessageType.USER_EVENT)),
+)
 MAX_FINISHED_TOKENS = 256
 """Maximum number of finished broadcasts to remember until `broadcast_done` is called for them."""
 
@@ -73,6 +86,7 @@ class Driver:
 
     def __init__(self, node: SerfNode, transport: Transport, envelope: Envelope, rpc_port: int = 0) -> None:
         self.node = node
+        self._clock = trio.lowlevel.current_clock()
         self.observers: list[Observer] = []
         self.leave_announced = trio.Event()
         self.leave_finished = trio.Event()
@@ -98,10 +112,9 @@ class Driver:
         self._waiting: dict[int, trio.Event] = {}
         self._finished: dict[int, None] = {}  # tokens of finished broadcasts, oldest first
 
-    @staticmethod
-    def now() -> float:
+    def now(self) -> float:
         """Return the monotonic time in seconds that the node uses."""
-        return trio.current_time()
+        return self._clock.current_time()
 
     @property
     def is_encrypted(self) -> bool:
@@ -258,8 +271,7 @@ class Driver:
     def _receive(self, datagram: bytes, source: Address) -> Iterator[None] | None:
         """Handle a datagram.
 
-        If it has more than `MESSAGES_PER_BATCH` messages, return an iterator that handles the remaining ones
-        in batches.
+        If it has more than one batch of messages, return an iterator that handles the remaining batches.
         """
         admission, start = self.admission, self.now()
         if not admission.admits(source, start):
@@ -279,16 +291,17 @@ class Driver:
             if source in self.node.swim.table.name_at:
                 self.symptoms.datagram(source, start)
             parts = admission.bounded(opened, source, start)
-            rest = parts[MESSAGES_PER_BATCH:]
-            self._handle(parts[:MESSAGES_PER_BATCH], source, len(datagram), start)
+            batch, rest = _next_batch(parts)
+            self._handle(batch, source, len(datagram), start)
         self._charge(source, thread_time() - used)
         return self._handle_in_batches(rest, source) if rest else None
 
     def _handle_in_batches(self, parts: Sequence[bytes], source: Address) -> Iterator[None]:
-        for at in range(0, len(parts), MESSAGES_PER_BATCH):
+        while parts:
             yield
             used = thread_time()
-            self._handle(parts[at : at + MESSAGES_PER_BATCH], source, 0, self.now())
+            batch, parts = _next_batch(parts)
+            self._handle(batch, source, 0, self.now())
             self._charge(source, thread_time() - used)
 
     def _handle(self, parts: Sequence[bytes], source: Address, size: int, now: float) -> None:
@@ -341,8 +354,10 @@ class Driver:
                     self._notify_observers(notifications)
         finally:
             self._flushing = False
+        if self._timer is None:
+            return
         deadline = self.node.next_deadline()
-        if self._timer is not None and self._timer.deadline != deadline:
+        if self._timer.deadline != deadline:
             self._timer.deadline = deadline
 
     def _notify_observers(self, effects: Sequence[Effect]) -> None:
@@ -356,6 +371,8 @@ class Driver:
 
     def _carry_out(self, effect: Effect) -> None:
         match effect:
+            case UserEventReceived() | MemberJoined() | MemberUpdated():  # the most frequent come first
+                self.event_log.report(effect, self.now())
             case OpenPushPull() | OpenStreamPing():
                 if self._is_allowed_destination(effect.to):
                     self.outgoing.carry_out(effect)
@@ -398,6 +415,16 @@ class Driver:
         self._finished[token] = None
         if len(self._finished) > MAX_FINISHED_TOKENS:
             del self._finished[next(iter(self._finished))]
+
+
+def _next_batch(parts: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]]:
+    """Split a datagram's messages into those to handle now and the rest."""
+    if len(parts) <= MESSAGES_PER_BATCH:
+        return parts, ()
+    size = MESSAGES_PER_BATCH
+    if all(part.startswith(ANNOUNCEMENT_PREFIXES) for part in parts[size:ANNOUNCEMENTS_PER_BATCH]):
+        size = ANNOUNCEMENTS_PER_BATCH
+    return parts[:size], parts[size:]
 
 
 def _read(user_state: bytes) -> tuple[SerfPushPull | None, str]:

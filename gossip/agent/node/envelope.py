@@ -33,7 +33,7 @@ class RejectionCounts(Struct):
 class Envelope:
     """Wraps ("seals") and unwraps datagrams and stream messages according to this agent's settings."""
 
-    __slots__ = ("_compress", "_header", "_label", "_replays", "keyring", "refusals")
+    __slots__ = ("_header", "_label", "_replays", "compresses", "keyring", "refusals")
 
     def __init__(
         self, *, compress: bool, keyring: Keyring | None, label: bytes = b"", check_label: bool = True
@@ -50,7 +50,7 @@ class Envelope:
             check_label: Whether incoming messages must carry the label. Pass False if a proxy in front of
                 this agent checks and removes it, as with memberlist's `SkipInboundLabelCheck`.
         """
-        self._compress = compress
+        self.compresses = compress
         self._label = label
         self._header = label if check_label else b""
         self._replays = ReplayWindow()
@@ -113,7 +113,7 @@ class Envelope:
         """Wrap `message` for sending on a stream, either as the request or as the reply."""
         return seal_stream(
             message,
-            compress=self._compress,
+            compress=self.compresses,
             encryption=self.keyring,
             nonce=self._nonce(),
             label=self._label,

@@ -60,6 +60,7 @@ class HostLoop:
         self._outcome: Outcome[object] | None = None
         self._served: Served | None = None
         self._unfinished: Iterator[None] | None = None
+        self._now: Callable[[], float] = trio.current_time  # `serve` saves the look-up of the clock
         self._failed = trio.Event()
         self._error: Exception | None = None
 
@@ -90,6 +91,7 @@ class HostLoop:
     async def serve(self, served: Served) -> NoReturn:
         """Handle `served` until cancelled. An exception in one of its callbacks is raised here."""
         self._epoll.register(served.descriptor, select.EPOLLIN)
+        self._now = trio.lowlevel.current_clock().current_time
         self._served = served
         try:
             await self._failed.wait()
@@ -121,7 +123,7 @@ class HostLoop:
             if next(self._unfinished, _DONE) is _DONE:
                 self._unfinished = None
             return
-        is_due = served.next_deadline() <= trio.current_time()
+        is_due = served.next_deadline() <= self._now()
         if has_datagram:
             self._unfinished = served.receive(BATCH if is_due else 1)
         if is_due and self._unfinished is None:
@@ -132,7 +134,7 @@ class HostLoop:
         if self._calls or self._unfinished is not None:
             return 0.0
         deadline = self._served.next_deadline() if self._served is not None else inf
-        return min(max(deadline - trio.current_time(), 0.0), LONGEST_SLEEP)
+        return min(max(deadline - self._now(), 0.0), LONGEST_SLEEP)
 
     def _call_from_thread(self, call: Callable[[], object]) -> None:
         self._calls.append(call)

@@ -8,7 +8,7 @@ violates the protocol or a limit is closed, without affecting other streams.
 
 A push/pull can be many megabytes long, so three measures keep it from delaying probes or exhausting memory:
 
-- Decompression, and the encoding of large states, run in a thread.
+- Compression, decompression and the encoding of large states, run in a thread.
 - Only one state is processed at a time, and the sources take turns (`FairLock`).
 - Buffered bytes are counted against the limits of `ConnectionLimits`.
 """
@@ -49,10 +49,11 @@ decoded.
 """
 ROW_BYTES = 400
 """Memory charged for each decoded member entry, regardless of its size on the wire."""
-INLINE_ROWS, INLINE_BYTES = 32, 4096
+INLINE_ROWS, INLINE_BYTES = 512, 32 * 1024
 """States with more members or bytes than this are encoded in a thread, so that probes are not delayed.
 
-Decompression always runs in a thread.
+A smaller state takes about a millisecond. On a busy machine, the switch to a thread and back takes longer,
+and all joins through this agent wait for it. Compression and decompression always run in a thread.
 """
 
 T = TypeVar("T")
@@ -256,7 +257,8 @@ class Streams:
             state = take_state()
             seal = partial(self._seal_state, state, reply=reply)
             is_short = len(state.nodes) <= INLINE_ROWS and state.size < INLINE_BYTES
-            sealed = seal() if is_short else await trio.to_thread.run_sync(seal)
+            is_quick = is_short and not self._envelope.compresses
+            sealed = seal() if is_quick else await trio.to_thread.run_sync(seal)
         except LocalProtocolError as error:
             raise OSError(errno.EMSGSIZE, str(error)) from None
         self.places.hold(slot, len(sealed))

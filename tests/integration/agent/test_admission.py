@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from gossip.agent.node import rate_limit as admission_module
-from gossip.agent.node.driver import MESSAGES_PER_BATCH
+from gossip.agent.node.driver import ANNOUNCEMENTS_PER_BATCH, MESSAGES_PER_BATCH
 from gossip.agent.node.rate_limit import (
     ALL_UNKNOWN_HOSTS_SHARE,
     BURST,
@@ -24,7 +24,7 @@ from gossip.agent.node.transport import open_transport
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.compression import pack_compressed
-from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, IndirectPing, Ping
+from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, IndirectPing, Ping, Suspect
 from gossip.wire.packet import seal
 from tests.integration.agent.harness import eventually, running, where
 
@@ -225,7 +225,7 @@ async def test_single_ping_from_an_unknown_peer_is_acked():
 
 
 @pytest.mark.parametrize(
-    ("count", "turns"), [(MESSAGES_PER_BATCH, 0), (MESSAGES_PER_BATCH + 1, 1), (100, 12)]
+    ("count", "turns"), [(ANNOUNCEMENTS_PER_BATCH, 0), (ANNOUNCEMENTS_PER_BATCH + 1, 1), (100, 2)]
 )
 async def test_large_datagram_is_handled_in_several_steps(count, turns):
     def newcomer(number):
@@ -235,6 +235,15 @@ async def test_large_datagram_is_handled_in_several_steps(count, turns):
     async with running("a", "127.1.28.6") as a:
         datagram = compound([newcomer(number) for number in range(100, 100 + count)])
         rest = a.driver._receive(datagram, STRANGER)
-        assert len(a.driver.node.members()) == 1 + min(count, MESSAGES_PER_BATCH)
+        assert len(a.driver.node.members()) == 1 + min(count, ANNOUNCEMENTS_PER_BATCH)
         assert len(list(rest or ())) == turns
         assert len(a.driver.node.members()) == 1 + count
+
+
+@pytest.mark.parametrize(
+    ("count", "turns"), [(MESSAGES_PER_BATCH, 0), (MESSAGES_PER_BATCH + 1, 1), (100, 12)]
+)
+async def test_messages_that_may_cause_replies_are_handled_in_small_batches(count, turns):
+    async with running("a", "127.1.28.6") as a:
+        datagram = compound([encode(Suspect(1, f"m{number}", "b")) for number in range(count)])
+        assert len(list(a.driver._receive(datagram, STRANGER) or ())) == turns

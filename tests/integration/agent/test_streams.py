@@ -294,8 +294,12 @@ def violations(caplog):
     return [record.reason for record in caplog.records if record.levelno >= logging.WARNING]
 
 
-@pytest.mark.parametrize(("events", "in_a_thread"), [(1, False), (200, True)])
-async def test_local_state_is_encoded_in_a_thread_only_if_large(monkeypatch, events, in_a_thread):
+@pytest.mark.parametrize(
+    ("events", "profile", "in_a_thread"), [(1, "lan", False), (200, "lan", True), (1, "wan", True)]
+)
+async def test_local_state_is_encoded_in_a_thread_only_if_large_or_compressed(
+    monkeypatch, events, profile, in_a_thread
+):
     threads = []
 
     def encode_and_tell(state):
@@ -303,10 +307,10 @@ async def test_local_state_is_encoded_in_a_thread_only_if_large(monkeypatch, eve
         return encode_serf(state)
 
     monkeypatch.setattr(local_state, "encode_serf", encode_and_tell)
-    async with running("a", "127.1.11.206") as a:
+    async with running("a", "127.1.11.206", profile=profile) as a:
         for number in range(events):
             a.driver.apply(
-                lambda node, now, n=number: node.user_event(f"event {n}", b"", coalesce=False, now=now)
+                lambda node, now, n=number: node.user_event(f"event {n}", bytes(200), coalesce=False, now=now)
             )
         reply = await exchange(a, encode_push_pull(PushPull(False, (row("x"),), b"")))
     assert len(read_state(reply.user_state).events) == events
