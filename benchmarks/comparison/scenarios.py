@@ -41,7 +41,9 @@ def haproxy(cluster: Cluster, directory: Path) -> Measurements:
     """Let the servers behind HAProxy leave and crash. A new server replaces each of them."""
     site = Site(cluster, directory)
     populate(site)
-    yield from under_load(site, [leave, join, crash, join] * SAMPLES)
+    # If most members have failed recently, gossip-lb assumes that it is cut off, and keeps their servers.
+    rounds = min(SAMPLES, cluster.size // 2)
+    yield from under_load(site, [leave, join, crash, join] * rounds)
 
 
 def crowd(cluster: Cluster, directory: Path) -> Measurements:
