@@ -6,18 +6,18 @@ The rows are fixed, so a figure in which Serf is better appears like any other.
 from collections.abc import Iterator
 from html import escape
 from math import log10
-from statistics import median
+from statistics import median, mode
 
 from benchmarks.comparison.figures import TABLES, Figure
 from benchmarks.comparison.results import Results, Row
 
 SHOWN = (
     *("join_swap", "leave_swap", "crash_swap", "event_1", "event_10", "event_loss"),
-    *("rest_cpu", "busy_cpu", "resident", "start", "crowd"),
+    *("rest_cpu", "busy_cpu", "busy_bytes", "resident", "start", "crowd"),
 )
 WIDTH, MARGIN, TOP, ROW = 820, 16, 30, 19
-OURS_COLUMN, PEER_COLUMN = 360, 430
-PARITY, DECADE = 630, 75
+OURS_COLUMN, PEER_COLUMN = 375, 445
+PARITY, DECADE = 635, 70
 """The position of the ratio 1, and the width of a factor of ten."""
 MAX_FACTOR = 100.0
 """Bars end at this factor, in both directions."""
@@ -25,9 +25,9 @@ BETTER, WORSE, GREY, BLACK = "#0b63c4", "#c4610b", "#666", "#000"
 
 
 def picture(results: Results) -> str:
-    """Return the SVG document."""
+    """Return the SVG document. `results` must have at least one row."""
     rows = {name: row for name, row in results.rows.items() if name in SHOWN and row.ratio is not None}
-    usual_size = next((row.agents for row in rows.values()), 0)
+    usual_size = mode(row.agents for row in results.rows.values())
     shapes = list(_heading())
     y = TOP
     for title, figures in TABLES.items():
@@ -64,7 +64,7 @@ def _heading() -> Iterator[str]:
 
 
 def _conditions(agents: int, origin: str) -> Iterator[str]:
-    yield f"{agents} real agents on one machine, over loopback, with default settings and no encryption."
+    yield f"{agents} real agents on one machine, over loopback, with the LAN profile and no encryption."
     yield "Serf runs a handler that renders the file and reloads HAProxy. Serf batches member events for 1 s."
     yield from origin.split("; ")
 

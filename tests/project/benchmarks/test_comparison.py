@@ -112,7 +112,9 @@ def test_there_is_no_ratio_to_a_missing_or_timed_out_peer(peer):
 
 
 def test_picture_shows_wins_losses_and_conditions(measured):
-    svg = picture(measured(leave_swap=0.02, start=30.0, crowd=NEVER))
+    results = measured(leave_swap=0.02, crowd=NEVER)
+    results.rows = {"start": Row(1, [30.0], [1.0]), **results.rows}
+    svg = picture(results)
     texts = {element.text for element in fromstring(svg)}
     assert {"graceful leave", "40 ms", "2000 ms", "0.02", "30", str(ORIGIN)} <= texts
     assert "8 real agents" in svg
