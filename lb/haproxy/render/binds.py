@@ -55,3 +55,19 @@ def check_distinct(owners: Iterable[tuple[str, str]]) -> None:
             raise ConfigError(
                 f"{first_owner} and {second_owner} both use port {first.port}: give each its own port"
             )
+
+
+def check_not_identical(owners: Iterable[tuple[str, str]]) -> None:
+    """Like `check_distinct`, but allow a specific address or interface beside a wildcard, which it overrides.
+
+    Raises:
+        ConfigError: two settings have the same address.
+    """
+    first_owners: dict[Listener, str] = {}
+    for owner, bind in owners:
+        if not {"interface", "namespace"}.isdisjoint(bind.split()):
+            continue
+        listener = listener_of(bind)
+        first_owner = first_owners.setdefault(listener, owner)
+        if first_owner != owner:
+            raise ConfigError(f"{first_owner} and {owner} both listen on {listener}: give each its own port")

@@ -30,7 +30,7 @@ from lb.haproxy.render.backend_rules import (
     named_server_rule,
 )
 from lb.haproxy.render.backend_settings import TIMEOUTS, BackendSettings
-from lb.haproxy.render.binds import check_distinct, has_tls, with_ipv6
+from lb.haproxy.render.binds import check_distinct, check_not_identical, has_tls, with_ipv6
 from lb.haproxy.render.https import Https, check_trusted_proxies, forwarding_rules
 from lb.haproxy.render.resilience_defaults import tolerance_options
 from lb.haproxy.render.routes import (
@@ -214,6 +214,8 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """
         stats = [] if self.stats_bind is None else [("stats_bind", self.stats_bind)]
         check_distinct([*stats, *self.binds(https_listen)])
+        frontends = [(f"frontend {each.name}", bind) for each in self.frontends for bind in each.binds]
+        check_not_identical([*frontends, *(("[lb.https]", bind) for bind in https_listen)])
 
 
 class HostFacts(Struct, frozen=True):

@@ -162,6 +162,8 @@ def test_a_backend_inherits_the_general_settings_and_the_host_of_its_route(tmp_p
         ('[lb.backend.db]\ntcp_listen = ["10.0.0.1:80"]', "both use port 80"),
         ('[lb.backend.db]\ntcp_listen = [":8404"]', "both use port 8404"),
         ('[lb]\nlisten = ["127.0.0.1:81"]\nstats_bind = "127.0.0.1:81"', "both use port 81"),
+        ('[lb]\nlisten = ["0.0.0.0:443"]\nhttps.certificates = "/c"', "both listen on 0.0.0.0:443"),
+        ('[lb.haproxy]\nfrontends = [{name = "a"}, {name = "b", binds = [":80"]}]', "both listen on"),
         ('[lb]\nlisten = [":8404"]', "both use port 8404"),
         ('[lb.backend.db]\ntcp_listen = [":1"]\nmaintenance = true', "maintenance needs HTTP"),
         ('[lb.backend.db]\ntcp_listen = [":1"]\ntimeout_server = "1s"', "set timeout_tunnel"),
@@ -432,3 +434,9 @@ def test_a_configured_ipv6_port_is_haproxys_own_unless_haproxy_is_not_running() 
         assert not why_no_ipv6([port], [Listener("::", port)])
         assert why_no_ipv6([port], [Listener("::", port), Listener("0.0.0.0", port)])
         assert why_no_ipv6([port], [])
+
+
+@pytest.mark.parametrize("bind", ["10.0.0.1:80", ":80 interface eth1"])
+def test_a_frontend_may_take_a_part_of_the_port_of_another_frontend(tmp_path: Path, bind: str) -> None:
+    config = load(tmp_path, f'[lb.haproxy]\nfrontends = [{{name = "a"}}, {{name = "b", binds = ["{bind}"]}}]')
+    assert [frontend.binds for frontend in config.render.frontends] == [("*:80",), (bind,)]
