@@ -17,6 +17,7 @@ from tests.e2e.traffic.shop import (
     Shop,
     open_shop,
 )
+from tests.support.load import Http, Traffic
 from tests.support.site import TIMEOUT, Balancer, Host
 from tests.support.waiting import eventually
 
@@ -34,7 +35,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 def ever_ejected(shop: Shop, balancer: Balancer) -> set[Host]:
-    lines = [line for line in balancer.log().splitlines() if "ejected" in line]
+    lines = [line for line in balancer.log().splitlines() if "server ejected" in line]
     return {host for host in shop.site.hosts if any(host.name in line for line in lines)}
 
 
@@ -121,4 +122,24 @@ def test_url_that_is_broken_on_all_hosts_fails_no_other_request_and_no_rollout(s
             assert codes == [0] * HOSTS, shop.report(release)
     show(load)
     assert {exchange.kind for exchange in load.failures} == {BROKEN}
+    assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)
+
+
+@soak
+@pytest.mark.parametrize("oddity", ["is-slow", "answers-404"])
+def test_host_that_is_only_different_is_not_ejected(shop: Shop, oddity: str) -> None:
+    host = shop.site.hosts[0]
+    with shop.load(RATE) as load:
+        load.wait_for(RATE)
+        host.inject(oddity)
+        load.wait_for(15 * RATE)
+    assert host.faulty_requests()
+    assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)
+
+
+@soak
+def test_long_polls_eject_no_host(shop: Shop) -> None:
+    with shop.site.load([Traffic("poll", 10, Http(path="/12")), Traffic("GET", 2, Http())]) as load:
+        load.wait_for(200)
+    assert load.problems == {}
     assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)

@@ -10,6 +10,8 @@
 | drops-posts | a POST closes its connection without a response |
 | drops-all | every page closes its connection without a response |
 | truncates | every page closes its connection in the middle of the body |
+| is-slow | every page takes 2 s |
+| answers-404 | no page is found |
 
 While the file ``fault`` exists, it selects the pages' fault instead of RELEASE, and the time of each request
 is appended to ``fault.log``. /broken always raises. With DATABASE set to the socket of a Redis server, the
@@ -88,7 +90,9 @@ def page(request, seconds: str = "0") -> HttpResponse:
     request.read()
     query_database()
     fault, connection = current_fault(), request.META["gunicorn.socket"]
-    time.sleep(float(seconds))
+    time.sleep(2 if fault.startswith("is-slow") else float(seconds))
+    if fault.startswith("answers-404"):
+        return HttpResponse(status=404)
     if fault.startswith("hangs"):
         connection.recv(1)  # returns when the load balancer gives up
     if fault.startswith("truncates"):
