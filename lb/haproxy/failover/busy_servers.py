@@ -13,10 +13,17 @@ Any other result means that the server cannot serve: a refused connection, a wro
 connection that times out. A server counts as busy only if it passed its last check that did not time out.
 
 The rule does not apply in TCP mode. There, a check often selects a role, such as the primary of a database,
-and a server that does not respond may have lost that role.
+and a server that does not respond may have lost that role. Nor does it apply to a backend whose state
+the operator's rules test, as in ``use_backend spare if { nbsrv(web) eq 0 }``: those rules are the fallback.
 """
 
+import re
+
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.policy.view import CheckState, ServerName, Servers, ServerView
+
+_STATE_FETCH = re.compile(r"\b(?:nbsrv\b(?:\(([^)]*))?|srv_is_up\((?:([^/)]*)/)?)")
+"""Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
 
 
 class BusyServers:
@@ -45,6 +52,16 @@ class BusyServers:
         if server.check.state in (CheckState.SLOW, CheckState.PENDING):
             return name in self._passed
         return server.check.state is CheckState.PASSED
+
+
+def backends_with_own_fallback(config: ParsedConfig) -> set[str]:
+    """Return the backends for which a rule of `config` tests whether their servers are UP."""
+    backends = set()
+    for section in config.sections:
+        for line in section.lines:
+            for fetch in _STATE_FETCH.finditer(" ".join(line.words)):
+                backends.add(fetch[1] or fetch[2] or section.name)
+    return backends
 
 
 def is_substitute(server: ServerView) -> bool:

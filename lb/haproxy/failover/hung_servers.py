@@ -15,7 +15,8 @@ Two safeguards apply. If the local agent has not heard from any member recently,
 is cut off, so no server is declared hung. A server is also not declared hung if its backend has no other
 working server. In that case it even stays in rotation if its health checks time out
 (`lb.haproxy.failover.busy_servers`). A server in TCP mode is never declared hung, because its sessions cannot
-be retried and may outlast the fault.
+be retried and may outlast the fault. For the same reason, a hung server keeps its requests if the operator
+has turned the backend's retries off.
 
 A hung server is drained first, so that retries cannot go back to it. Its connections are then closed in
 batches, and HAProxy retries the requests. Connections are closed through the kernel if possible
@@ -43,7 +44,7 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import POLL_INTERVAL
 from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.failover.busy_servers import BusyServers, is_http, is_substitute
+from lb.haproxy.failover.busy_servers import BusyServers, backends_with_own_fallback, is_http, is_substitute
 from lb.haproxy.failover.sock_destroy import (
     ForbiddenError,
     TcpConnection,
@@ -53,6 +54,7 @@ from lb.haproxy.failover.sock_destroy import (
 )
 from lb.haproxy.failover.stall_detector import StallDetector
 from lb.haproxy.process.inspection import shares_network_namespace
+from lb.haproxy.render.resilience_defaults import forbids_failover
 from lb.offload import offload
 from lb.policy.plan import Server, ServerKey
 from lb.policy.view import ServerName, Servers, ServerView
@@ -198,6 +200,9 @@ class HungServerFailover:
     async def _keep_busy_servers(self, node: SerfNode, stats: Servers) -> None:
         """Keep a backend's last servers in rotation if their checks only time out, and their members live."""
         slow = await offload(len(stats), self._busy.to_keep_up, stats)
+        if slow and (config := self._balancer.config):
+            exempt = await offload(len(stats) + len(config.other_lines), backends_with_own_fallback, config)
+            slow = [name for name in slow if name.backend not in exempt]
         planned, now = self._balancer.servers, trio.current_time()
         names = [name for name in slow if name in planned]
         kept = await self._balancer.mark_up([n for n in names if not _has_failed(node, planned[n].member)])
@@ -243,7 +248,13 @@ class HungServerFailover:
             else:
                 self._probes[name].server.record_attempt(now)
         self._drain_hung(servers, stats)
-        await self._abort_requests({name: servers[name] for name in self._hung}, now)
+        retryable = {name: servers[name] for name in self._hung if self._allows_failover(name.backend)}
+        await self._abort_requests(retryable, now)
+
+    def _allows_failover(self, backend: str) -> bool:
+        config = self._balancer.config
+        proxy = config.proxies.get(backend) if config else None
+        return proxy is None or not forbids_failover(proxy)
 
     def _probe_members(self, agent: Agent, stalled: Mapping[ServerName, Server], now: float) -> None:
         """Have the agent probe the members of the `stalled` servers now, subject to backoff."""

@@ -25,10 +25,16 @@ POLLS = 10
 
 
 @asynccontextmanager
-async def with_unresponsive_server(site: HAProxySite, port: int) -> AsyncIterator[tuple[Balanced, Load]]:
+async def with_unresponsive_server(
+    site: HAProxySite, port: int, **settings: object
+) -> AsyncIterator[tuple[Balanced, Load]]:
     """Send load to two healthy servers and to one unresponsive server at `port`."""
     load = Load(LoadTarget(HOST, site.port))
-    async with web_servers("a", "b") as ports, balancing(site) as scene, trio.open_nursery() as nursery:
+    async with (
+        web_servers("a", "b") as ports,
+        balancing(site, **settings) as scene,
+        trio.open_nursery() as nursery,
+    ):
         for name, at in (ports | {"silent": port}).items():
             await scene.join_server(name, at)
         await scene.runs("a", "b", "silent")
@@ -69,6 +75,16 @@ async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
             frozen.close()  # connections are now refused, which counts as a response
             await eventually_async(lambda: len(logged()) == 2)
             assert logged()[1] == "silent server answers again"
+
+
+@pytest.mark.system
+async def test_hung_host_keeps_the_requests_that_haproxy_would_not_retry(site: HAProxySite, caplog) -> None:
+    settings = {"haproxy": {"defaults_lines": ["retry-on conn-failure"]}}
+    with socket.create_server((HOST, 0)) as frozen:
+        async with with_unresponsive_server(site, frozen.getsockname()[1], **settings) as (scene, _):
+            scene.crash("silent")
+            await eventually_async(lambda: "server and agent are silent" in caplog.text, 60)
+            await assert_requests_stay(scene, more=False)
 
 
 @pytest.mark.parametrize("is_down", [pytest.param(False, marks=pytest.mark.system), True], ids=["UP", "DOWN"])

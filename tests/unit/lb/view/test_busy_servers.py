@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from lb.haproxy.failover.busy_servers import BusyServers
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.failover.busy_servers import BusyServers, backends_with_own_fallback
 from tests.unit.lb.view.views import A, B, row, servers
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
@@ -59,3 +60,17 @@ def test_a_server_is_busy_only_if_its_last_finished_check_passed(history, kept):
 
 def test_a_server_in_tcp_mode_is_left_to_its_health_check():
     assert kept_after(servers(HEALTHY), servers(SLOW_DOWN)) == []
+
+
+@pytest.mark.parametrize(
+    ("rule", "backends"),
+    [
+        ("use_backend spare if { nbsrv(web) eq 0 } { nbsrv(api) eq 0 }", {"web", "api"}),
+        ("acl alive srv_is_up(web/a)", {"web"}),
+        ("acl alive srv_is_up(a)", {"own"}),
+        ("monitor fail if { nbsrv lt 1 }", {"own"}),
+        ("balance first  # nbsrv(web)", set()),
+    ],
+)
+def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
+    assert backends_with_own_fallback(parse_config(f"listen own\n    {rule}\n".encode())) == backends
