@@ -39,8 +39,9 @@ def main() -> None:
     system_libraries = install_shared_libraries()
     install_launcher()
     add_licences([SYSTEM_INTERPRETER, SYSTEM_STANDARD_LIBRARY / "os.py", *system_libraries])
-    # Released Dockerfiles write the file timeout-kill into this directory.
+    # Released setups overwrite timeout-kill, or mount a file over it in a read-only volume.
     (PREFIX / "s6/app").mkdir(parents=True)
+    (PREFIX / "s6/app/timeout-kill").write_text("1400\n")
     run("chmod", "-R", "u=rwX,go=rX", PREFIX)
 
 
