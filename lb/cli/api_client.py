@@ -15,7 +15,7 @@ from lb.config_loader import load_haproxy_access
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
-ADVICE = "Is it running with this --config-path? Try 'systemctl status gossip-lb'."
+ADVICE = "Is it running with this --config-path? Try 'systemctl status gossip-lb' or 'docker logs'."
 
 
 def request_balancer(

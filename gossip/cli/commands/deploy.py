@@ -114,7 +114,7 @@ check_option = path_option(
 @click.option("--force", is_flag=True, help="Deploy even if the release has been stopped.")
 @check_option
 @duration_option(
-    "--soak", "0s", "Watch the new release for this long, and drain it if it has more 5xx than its peers."
+    "--soak", "0s", "Watch the new release for this long, and drain it if it fails more than its peers."
 )
 @duration_option("--turn-timeout", "30m", "How long to wait for the deploys of other hosts.")
 @drain_timeout

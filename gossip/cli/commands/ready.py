@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 @click.command(cls=SerfCommand)
 @duration_option("--wait", "0s", "How long to wait. The load balancers always get 5s for a new health check.")
 @duration_option(
-    "--soak", "0s", "Then watch the services for this long, and fail if they have more 5xx than their peers."
+    "--soak", "0s", "Then watch the services for this long, and fail if they do worse than their peers."
 )
 @path_option("Also require that GET PATH returns 2xx or 3xx, as in 'gossip deploy'. Repeatable.")
 @click.option(
