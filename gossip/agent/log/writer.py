@@ -3,10 +3,14 @@
 If `docker logs`, journald or a pager stops reading, the pipe fills up. A direct write would then block the
 event loop, and the cluster would declare this member dead. Instead, lines wait in a bounded queue. Lines that
 do not fit are dropped and counted, and the count is logged when reading resumes.
+
+Waking the thread costs more than the write. While no line is waiting, a line is therefore written at once if
+the kernel can do that without blocking, as it can for sockets and, in recent versions, for pipes.
 """
 
 import os
 import select
+import stat
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -18,6 +22,8 @@ MAX_QUEUED_BYTES = 1024 * 1024
 """Maximum bytes of queued lines, which is about 5,000 lines. Further lines are dropped."""
 FLUSH_TIMEOUT = 2.0
 """Seconds to wait at exit for the queued lines to be read."""
+CURRENT_OFFSET = -1
+"""The offset that makes `pwritev` behave like `write`."""
 CHUNK_BYTES = 64 * 1024
 """Bytes written at once: the capacity of a pipe."""
 
@@ -25,8 +31,8 @@ CHUNK_BYTES = 64 * 1024
 class LineWriter:
     """Writes lines to `stream`. `report` formats the line that says how many lines were dropped.
 
-    The thread starts with the first line. It writes directly to the file descriptor, because a blocked write
-    would hold the lock of a Python file object and keep the interpreter from exiting.
+    The thread starts with the first queued line. It writes directly to the file descriptor, because a blocked
+    write would hold the lock of a Python file object and keep the interpreter from exiting.
     """
 
     def __init__(self, stream: TextIO | None, report: Callable[[int], str]) -> None:
@@ -42,12 +48,16 @@ class LineWriter:
         self._thread: threading.Thread | None = None
 
     def put(self, line: str) -> None:
-        """Queue `line`, or drop it if the queue is full or closed; never waits for the reader."""
+        """Write or queue `line`, or drop it if the queue is full or closed; never waits for the reader."""
         data = line.encode("utf-8", "backslashreplace") + b"\n"
         with self._changed:
             if self._closing or self._queued + len(data) > MAX_QUEUED_BYTES:
                 self._drop(1)
                 return
+            if self._fd is not None and not self._queued and not self._unreported:
+                data = _write_nowait(self._fd, data)
+                if not data:
+                    return
             self._lines.append(data)
             self._queued += len(data)
             if self._thread is None:
@@ -71,9 +81,11 @@ class LineWriter:
                 if not is_written:
                     self._drop(len(chunk))
                     continue
-                lost, self._unreported = self._unreported, 0
+                lost = self._unreported
             if lost:
                 self._write(self._report(lost).encode() + b"\n")
+                with self._changed:
+                    self._unreported -= lost
 
     def _next_chunk(self) -> list[bytes]:
         """Return the next lines; none if the writer is closed and everything is written."""
@@ -110,6 +122,16 @@ def _descriptor(stream: TextIO | None) -> int | None:
             stream.flush()
             return stream.fileno()
     return None
+
+
+def _write_nowait(fd: int, data: bytes) -> bytes:
+    """Write as much of `data` as is possible without blocking, and return the rest."""
+    try:
+        if stat.S_ISREG(os.fstat(fd).st_mode):
+            return data  # a frozen file system blocks despite the flag
+        return data[os.pwritev(fd, [data], CURRENT_OFFSET, os.RWF_NOWAIT) :]
+    except (OSError, AttributeError, NotImplementedError):  # Python may be built without this call
+        return data
 
 
 def _write_all(fd: int, data: bytes) -> None:

@@ -49,6 +49,17 @@ def read_until(fd, last):
     return data.decode().splitlines()
 
 
+def test_line_that_overfills_a_socket_is_completed_before_the_next_line():
+    lines = ["first", "x" * 500_000, "last"]
+    ours, theirs = socket.socketpair()
+    with ours, theirs, ours.makefile("w") as stream, theirs.makefile() as reader:
+        writer = LineWriter(stream, str)
+        for line in lines:
+            writer.put(line)
+        assert [reader.readline().rstrip() for _ in lines] == lines
+        writer.close()
+
+
 def test_lines_arrive_in_order(pipe):
     reading, writing = pipe
     writer = writer_to(writing)
