@@ -3,7 +3,7 @@
 import os
 import time
 
-from gossip.run.process_table import is_running, read_processes
+from gossip.run.process_table import is_running, read_processes, user_of
 from gossip.run.recipients import Recipients
 from gossip.run.signals import exit_code_of, signal
 
@@ -84,9 +84,26 @@ class Application:
 
 
 def send_signal(pid: int, number: int) -> None:
-    """Send a signal, unless the process has exited or now belongs to another user."""
+    """Send a signal, unless the process has exited or this process may not signal it."""
     try:
         os.kill(pid, number)
+    except PermissionError:
+        _send_as_owner(pid, number)
+    except OSError:
+        return
+
+
+def _send_as_owner(pid: int, number: int) -> None:
+    """Signal an application that has switched to another user, in a container without CAP_KILL."""
+    owner, own_user = user_of(pid), os.geteuid()
+    if owner is None:
+        return
+    try:
+        os.seteuid(owner)
+        try:
+            os.kill(pid, number)
+        finally:
+            os.seteuid(own_user)
     except OSError:
         return
 

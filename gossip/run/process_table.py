@@ -35,6 +35,12 @@ def is_running(pid: int) -> bool:
     return bool(fields) and fields[_STATE] != b"Z"
 
 
+def user_of(pid: int) -> int | None:
+    """Return the real user ID of a process, or None if the process has exited."""
+    fields = _read(pid, "status").partition(b"\nUid:")[2].split()
+    return int(fields[0]) if fields else None
+
+
 def _stat(pid: int) -> list[bytes]:
     return _read(pid, "stat").rpartition(b")")[2].split()
 

@@ -111,6 +111,19 @@ def test_worker_gets_each_signal_once(pair: Pair, variant: str) -> None:
         assert (worker.exit_code, docker("logs", worker.id).split()) == (3, ["started", *names, "QUIT"])
 
 
+@pytest.mark.parametrize("variant", Pair._fields)
+def test_application_that_switches_user_gets_signals_without_cap_kill(pair: Pair, variant: str) -> None:
+    options = (*SERVICE, "--cap-drop=ALL", "--cap-add=SETUID", "--cap-add=SETGID")
+    like_gosu = ("nsenter", "-F", "-S", "1234", "-G", "1234", "sh")  # only changes the user and group
+    script = f"trap 'id -u' HUP; trap 'exit 3' TERM; {IDLE}"
+    with started("none", *options, getattr(pair, variant), *like_gosu, "-c", script) as container:
+        wait_for_log(container, "started")
+        docker("kill", "-s", "HUP", container.id)
+        wait_for_log(container, "1234")
+        container.stop(grace=50)
+        assert container.exit_code == 3
+
+
 @pytest.mark.soak
 def test_worker_never_joins_and_says_so_once(pair: Pair, standalone_network: str) -> None:
     with started(standalone_network, *SERVICE, pair.with_agent, "sleep", "600") as worker:

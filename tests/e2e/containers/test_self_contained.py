@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from gossip.run.init import DEFAULT_KILL_TIMEOUT
 from tests.e2e.containers.build import build_with_agent
 from tests.e2e.containers.engine import BUNDLED_PYTHON, Container, Images
 from tests.e2e.containers.own_images import GOSSIP, SERVICE, kill_agent, started, wait_for_agent, wait_for_log
@@ -52,6 +53,11 @@ def test_every_module_that_the_programs_import_is_bundled(scratch: Container) ->
 
 def test_bytecode_does_not_depend_on_modification_times(scratch: Container) -> None:
     assert scratch.execute(BUNDLED_PYTHON, "-c", BYTECODE_FLAGS) == "{1}"  # PEP 552: an unchecked hash
+
+
+def test_timeout_file_of_init_exists_as_a_mount_point_and_has_the_default(scratch: Container) -> None:
+    read = "print(open('/opt/gossip/s6/app/timeout-kill').read())"
+    assert int(scratch.execute(BUNDLED_PYTHON, "-c", read)) / 1000 == DEFAULT_KILL_TIMEOUT
 
 
 def test_regular_expression_filters_members(scratch: Container) -> None:
