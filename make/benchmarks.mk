@@ -24,6 +24,7 @@ bench-lb: $(VENV)/ready peers .peers/traefik/bin/traefik  ## the load balancer b
 
 papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an hour and a half)
 	$(BIN)/pip install -q --require-hashes -r requirements/bench.lock
-	$(BIN)/python -m benchmarks.papers.swim --svg docs/results/swim.svg
-	$(BIN)/python -m benchmarks.papers.lifeguard --svg docs/results/lifeguard.svg
-	$(BIN)/python -m benchmarks.papers.rapid --svg docs/results/rapid.svg
+	mkdir -p build
+	$(BIN)/python -m benchmarks.papers.swim --svg build/swim.svg
+	$(BIN)/python -m benchmarks.papers.lifeguard --svg build/lifeguard.svg
+	$(BIN)/python -m benchmarks.papers.rapid --svg build/rapid.svg
