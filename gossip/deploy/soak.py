@@ -16,8 +16,9 @@ MAX_EXTENSION = 60.0
 """Seconds by which a soak may outlast its time while it waits for more responses."""
 DOUBT = Confidence(1 / 3, 1)
 """The evidence against a release that extends its soak."""
-FINAL = Confidence(0.05, 2)
-"""The evidence that rejects a release at the end of the extension, if most of its responses are errors."""
+FINAL = Confidence(0.01, 5)
+"""The evidence that rejects a release at the end of the extension. That question is asked only once."""
+FINAL_IF_MOSTLY_FAILING = Confidence(0.05, 2)
 MIN_UNANSWERED = 3
 """Requests in flight from which a server that has sent no response at all counts as hung."""
 
@@ -63,7 +64,8 @@ class Soak:
         Until then, requests in flight prove nothing: they may be long polls.
         """
         for backend, total in self.totals.items():
-            if _own(total).mostly_fail and is_clearly_worse(total, FINAL):
+            confidence = FINAL_IF_MOSTLY_FAILING if _own(total).mostly_fail else FINAL
+            if is_clearly_worse(total, confidence):
                 return self.describe(backend)
         in_flight, totals = sum(self._in_flight.values()), self.totals.values()
         has_responded = any(total.responses for total in totals)

@@ -23,6 +23,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from statistics import median_low
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -281,9 +282,8 @@ def _begin_ejections(
     records: Mapping[ServerName, _Record], decisions: PolicySnapshot, now: float
 ) -> Iterator[EjectionEvent]:
     serving = {name: record for name, record in records.items() if record.is_serving}
-    responding = [record for record in serving.values() if not _is_silent(record, PROBATION_HANG_TIME, now)]
-    weight = sum(record.view.weight for record in responding)
-    waiting_per_weight = sum(record.waiting for record in responding) / max(weight, 1)
+    loads = [record.waiting / max(record.view.weight, 1) for record in serving.values()]
+    waiting_per_weight = median_low(loads or [0.0])
     candidates = []
     for name, record in serving.items():
         if record.key and (ejection := _judge(record, waiting_per_weight, now)):
@@ -308,10 +308,10 @@ def _started_deploys(server: Server, decisions: PolicySnapshot) -> frozenset[str
 
 
 def _judge(record: _Record, waiting_per_weight: float, now: float) -> Ejection | None:
-    """Return the ejection that the server deserves. `waiting_per_weight` describes the peers' requests."""
+    """Return the ejection that the server deserves. `waiting_per_weight` is the backend's median."""
     retries = _retries(record, now)
     has_pile_up = record.waiting > PILE_UP_FACTOR * waiting_per_weight * record.view.weight
-    if record.silence and has_pile_up and _is_silent(record, _hang_time(record, now), now):
+    if record.silence and has_pile_up and now >= record.silence.since + _hang_time(record, now):
         change, tally = Change.HANGS, record.silence
         own = tally.own + Attempts(record.waiting, record.waiting)
     elif record.failures and record.latest.failed:
@@ -336,10 +336,6 @@ def _hang_time(record: _Record, now: float) -> float:
     if _retries(record, now):
         return PROBATION_HANG_TIME
     return HANG_TIME if record.is_warm else COLD_HANG_TIME
-
-
-def _is_silent(record: _Record, seconds: float, now: float) -> bool:
-    return record.silence is not None and now >= record.silence.since + seconds
 
 
 def _retries(record: _Record, now: float) -> int:

@@ -53,9 +53,10 @@ def test_a_release_that_responds_to_nothing_is_rejected_at_the_end(total, in_fli
     assert bool(soak.final_rejection() if is_over else soak.rejection()) is is_rejected
 
 
-def test_a_few_errors_prolong_a_soak_and_reject_only_if_they_are_most_of_the_responses():
+def test_a_few_errors_prolong_a_soak_and_less_evidence_rejects_at_its_end():
     for total, is_rejected in (
         (Counters(40, 2, 40), False),
+        (Counters(47, 6, 93), True),
         (Counters(2, 2, 4), True),
         (Counters(2, 2, 4, 4), False),
     ):

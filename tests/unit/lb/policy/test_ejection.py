@@ -231,6 +231,15 @@ def test_a_server_that_begins_to_serve_long_polls_is_not_ejected():
     assert site.changes == []
 
 
+def test_long_polls_that_wait_on_all_servers_are_no_pile_up():
+    site = Site()
+    site.latency = {"a": 12}
+    site.run(1)
+    site.latency = dict.fromkeys("abcd", 12)
+    site.run(20)
+    assert site.changes == []
+
+
 def test_a_deploy_uses_up_the_limit_except_for_its_own_host():
     site = Site()
     site.hold("b", Phase.CHECKING)
