@@ -42,6 +42,19 @@ def test_new_broadcast_goes_to_several_members_at_once_and_a_duplicate_to_none()
     assert rig.packets() == []
 
 
+def test_refutation_gets_a_full_round():
+    rig = rested()
+    rig.suspect(rig.me.name, incarnation=rig.me.incarnation)
+    assert len({packet.to for packet in rig.packets()}) >= fast_fanout(32)
+
+
+def test_upper_layer_can_demand_a_full_round():
+    rig = rested()
+    assert rig.layer.queue.unsent_keys() == []
+    rig.layer.queue.enqueue(b"news")
+    assert len({packet.to for packet in sent_at_once(rig)}) == fast_fanout(32)
+
+
 def test_round_replaces_only_one_of_the_timed_transmissions():
     rig = rested()
     sent_at_once(rig)
