@@ -3,12 +3,14 @@
 import re
 import time
 from collections.abc import Callable
+from contextlib import suppress
 
 import pytest
 
 from tests.e2e.containers.engine import ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
+from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -54,12 +56,21 @@ def servers(site: ComposeSite) -> int:
     return len(re.findall(r"^ +server ", text, re.MULTILINE))
 
 
+def responds(site: ComposeSite) -> bool:
+    host, port = site.address()
+    with suppress(OSError), urlopen(f"http://{host}:{port}/", timeout=10):
+        return True
+    return False
+
+
 def test_labelled_containers_come_and_go_and_their_agent_is_replaced_without_a_lost_request(
     new_site: Callable[..., ComposeSite], agent_image: str
 ) -> None:
     with new_site(LABELS) as site:
         site.up(web=2)
         eventually(lambda: servers(site) == 2, 60, "two servers are known")
+        # haproxy.cfg has the servers a moment before a new HAProxy serves them.
+        eventually(lambda: responds(site), 60, "the site responds")
         with requests(site.address(), 50.0) as tally:
             time.sleep(1)
             site.compose("up", "-d", "--no-build", "--no-deps", "--force-recreate", "agent")
