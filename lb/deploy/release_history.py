@@ -53,7 +53,7 @@ class ReleaseHistory:
         return self._before.get(host, NO_ATTEMPTS)
 
     def note_before(self, host: HostKey, attempts: Attempts) -> None:
-        """Record the recent `attempts` of a host that is about to deploy. An outage is no baseline."""
+        """Record the recent `attempts` of a host that is about to deploy. An outage is ignored."""
         if attempts.total >= MIN_BASELINE and not attempts.mostly_fail:
             self._before[host] = attempts
 

@@ -171,7 +171,7 @@ def count_serving(servers: Collection[TrackedServer], inputs: PolicyInputs, now:
     """Return how many of `servers` are serving and have no reason to be drained, counting up to `at_most`."""
     serving = (s for s in servers if drain_reason(s, inputs) is None and is_serving(s, inputs, now))
     if any(s.is_fallback and _is_known_to_serve(s, inputs, now) for s in servers if s.holds):
-        # The other servers were down. That they lack a check result after a restart is no sign of recovery.
+        # The other servers were down. A missing check result after a restart does not show a recovery.
         serving = (s for s in serving if _is_known_to_serve(s, inputs, now))
     return len(list(islice(serving, max(at_most, 0))))
 
