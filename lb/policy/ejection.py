@@ -50,7 +50,7 @@ MIN_FAILING_TIME = 0.5
 HANG_TIME, PROBATION_HANG_TIME = 5.0, 1.0
 """Seconds without a good response after which a server may count as hung."""
 COLD_HANG_TIME = 20.0
-"""The same for a server that has not served yet. An application may be slow while it warms up."""
+"""Seconds after which a server that has never served may count as hung. It may be warming up."""
 SPARE_TIME = 300.0
 """Seconds for which an ejection that has not helped is not repeated, unless the server gets much worse."""
 TALLY_TIME, TALLY_FAILURES = 10.0, 100
@@ -84,6 +84,11 @@ class Ejection(NamedTuple):
     peers: Attempts
     since: float
     duration: float
+
+    @property
+    def adds_capacity(self) -> bool:
+        """Whether the server served most of its requests, so that its peers may miss it."""
+        return not self.own.mostly_fail
 
 
 class EjectionEvent(NamedTuple):
@@ -151,18 +156,18 @@ class _Limits:
         self._max_hosts = decisions.config.unavailable_limit(backend, len({each.member for each in planned}))
         self._deploying = {server.member for server in planned if _started_deploys(server, decisions)}
 
-    def allows(self, member: str, *, adds_capacity: bool) -> bool:
+    def allows(self, member: str, ejection: Ejection) -> bool:
         """Return whether one more server of `member` may be ejected."""
         if len(self._unavailable() | {member}) > self._max_hosts:
             return False
         ejected = sum(record.ejection is not None for record in self._records)
-        return self._serving() - 1 >= max(ejected + 1, self._must_serve(adds_capacity=adds_capacity))
+        return self._serving() - 1 >= max(ejected + 1, self._must_serve(ejection))
 
-    def needs_back(self, *, adds_capacity: bool) -> bool:
+    def needs_back(self, ejection: Ejection) -> bool:
         """Return whether an ejected server must return, because other servers have left the rotation."""
-        if adds_capacity and len(self._unavailable()) > self._max_hosts:
+        if ejection.adds_capacity and len(self._unavailable()) > self._max_hosts:
             return True
-        return self._serving() < self._must_serve(adds_capacity=adds_capacity)
+        return self._serving() < self._must_serve(ejection)
 
     def _unavailable(self) -> set[str]:
         return self._deploying | {each.key[0] for each in self._records if each.key and each.ejection}
@@ -170,8 +175,8 @@ class _Limits:
     def _serving(self) -> int:
         return sum(record.is_serving for record in self._records)
 
-    def _must_serve(self, *, adds_capacity: bool) -> float:
-        return max(self._min_servers, self._weighted / 2) if adds_capacity else self._min_servers
+    def _must_serve(self, ejection: Ejection) -> float:
+        return max(self._min_servers, self._weighted / 2) if ejection.adds_capacity else self._min_servers
 
 
 class Ejector:
@@ -240,12 +245,12 @@ class Ejector:
         waiting = sum(records[name].waiting for name in serving)
         limits = _Limits(records, decisions)
         for name, ejection in ejections.items():
-            record, adds_capacity = records[name], not ejection.own.mostly_fail
-            if limits.needs_back(adds_capacity=adds_capacity):
+            record = records[name]
+            if limits.needs_back(ejection):
                 change = Change.NEEDED
             elif _is_shared(ejection, peers):
                 change, record.spared_until = Change.SHARED, now + SPARE_TIME
-            elif adds_capacity and waiting > PILE_UP_FACTOR * max(record.usual_waiting, MIN_WAITING):
+            elif ejection.adds_capacity and waiting > PILE_UP_FACTOR * max(record.usual_waiting, MIN_WAITING):
                 change, record.spared_until = Change.OVERLOAD, now + SPARE_TIME
             elif ejection.change is Change.HANGS and record.has_succeeded:
                 record.longest_silence = _hang_time(record, ejection.since) + now - ejection.since
@@ -292,7 +297,7 @@ def _begin_ejections(
         return
     limits, waiting = _Limits(records, decisions), sum(record.waiting for record in serving.values())
     for name, (member, _, _), ejection in sorted(candidates, key=lambda each: -each[2].own.failure_rate):
-        if not limits.allows(member, adds_capacity=not ejection.own.mostly_fail):
+        if not limits.allows(member, ejection):
             continue
         record = serving[name]
         record.retries, record.usual_waiting = _retries(record, now), waiting

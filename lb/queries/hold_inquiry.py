@@ -175,7 +175,7 @@ class HoldInquiry:
         if request.question is Question.USE:
             return self._use_report(subject, deploy, views, snapshot)
         forbids_traffic = any(hold.forbids_traffic for hold in member.holds if hold.id == request.id)
-        return self._rejection(request, snapshot) or self._drain_report(
+        return self._rejection(deploy, request, snapshot) or self._drain_report(
             subject.servers, views, snapshot, forbids_traffic=forbids_traffic
         )
 
@@ -198,9 +198,10 @@ class HoldInquiry:
         counters = counts.count(backend, own, deploy.hold.release, snapshot)
         return replace(counters, before=snapshot.history.before((backend, self.member)))
 
-    def _rejection(self, request: HoldRequest, snapshot: Snapshot) -> Report | None:
+    def _rejection(
+        self, deploy: SeenDeploy | None, request: HoldRequest, snapshot: Snapshot
+    ) -> Report | None:
         """Return the report for a deploy that has its turn, but must not start its command after all."""
-        deploy = self._seen.find(self.member, request.id)
         if deploy is None or not request.is_cancellable:
             return None
         return rejection(deploy, request, self._seen, snapshot)
