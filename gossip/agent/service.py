@@ -50,13 +50,16 @@ log = logging.getLogger("gossip.agent")
 
 
 @surviving_early_reloads()
-def main(overrides: Mapping[str, object], config_files: Sequence[Path] = ()) -> int:
+def main(
+    overrides: Mapping[str, object], config_files: Sequence[Path] = (), tasks: Sequence[BackgroundTask] = ()
+) -> int:
     """Run an agent until it leaves, and return the exit code.
 
     The exit code is 0 after a leave, 1 after a failure, 2 for invalid configuration, and 3 if no network
     interface has the agent's address any more.
 
     `overrides` holds the command-line flags, keyed by `AgentConfig` field. None means "not given".
+    `tasks` run in the background.
     """
 
     def load() -> AgentConfig:
@@ -78,7 +81,7 @@ def main(overrides: Mapping[str, object], config_files: Sequence[Path] = ()) -> 
 
         # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
-            return HostLoop().run(partial(run, config, reload=reload))
+            return HostLoop().run(partial(run, config, panels=tasks, reload=reload))
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")
             return EXIT_USAGE

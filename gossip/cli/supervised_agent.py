@@ -11,18 +11,25 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
+from pathlib import Path
 
+import trio
+
+from gossip.agent.config.image_defaults import has_service
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.sources import load_config
 from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
+from gossip.agent.service import PROGRAM, Agent, main, refuse
 from gossip.cli.service_probe import listeners, probe
 from gossip.drain.holds import ROLE_PREFIX, Target
 from gossip.drain.protocol import ROLE
 from gossip.drain.targets import Endpoint, all_targets, endpoints
+from gossip.errors import ConfigError
 from gossip.host_port import parse_port
 from gossip.run import reports
 from gossip.settings.duration import Seconds
@@ -34,8 +41,31 @@ POLL_INTERVAL_SHARE = 0.02
 CLOSED_WARN_AFTER = 60.0
 LOOPBACK_WARN_AFTER = 2.0
 """Seconds for which a port must be open only on loopback, because the other listeners may follow."""
+NO_SERVICE_WARN_AFTER = 5.0
+"""Seconds before a missing service is logged. Most one-off commands have ended by then."""
 
 log = logging.getLogger("gossip.agent")
+
+
+def run_supervised(
+    flags: Mapping[str, object], config_files: Sequence[Path], port_timeout: float, *, needs_address: bool
+) -> int:
+    """Wait as `wait_until_joinable` does, run the agent, and return its exit code."""
+    try:
+        config = load_config(flags, config_files)
+        wait_until_joinable(config, port_timeout, needs_address=needs_address)
+    except ConfigError as error:
+        return refuse(PROGRAM, error)
+    return main(flags, config_files, () if has_service(config) else (_warn_without_service,))
+
+
+async def _warn_without_service(agent: Agent) -> None:
+    await trio.sleep(NO_SERVICE_WARN_AFTER)
+    if not all_targets(agent.driver.node.tags, ROLE):  # the application may have set tags itself
+        log.warning(
+            "no service is configured: load balancers send no requests here",
+            extra={"remedy": "set GOSSIP_SERVICES=NAME=PORT, such as GOSSIP_SERVICES=web=8000"},
+        )
 
 
 def wait_until_joinable(config: AgentConfig, port_timeout: float, *, needs_address: bool) -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
+from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
 from gossip.agent.state.tags_file import read_tags_file
@@ -76,7 +77,12 @@ def explained_config(
     See `agent_sources` for `embedded`.
     """
     environ = os.environ if environ is None else environ
-    config, origins = merge(AgentConfig, agent_sources(overrides, config_files, environ, embedded))
+    sources = agent_sources(overrides, config_files, environ, embedded)
+    config, origins = merge(AgentConfig, sources)
+    if IS_IN_IMAGE:
+        has_key_file = os.path.lexists(SECRET_KEY_FILE)  # a dangling link must fail like an unreadable file
+        defaults = image_defaults(_with_all_tags(config), sources, has_key_file=has_key_file)
+        config, origins = merge(AgentConfig, [defaults, *sources])
     return Merged(_resolve(config, environ), origins)
 
 
@@ -105,14 +111,7 @@ def _resolve(config: AgentConfig, environ: Mapping[str, str]) -> AgentConfig:
     """Fill in the settings that follow from other settings or from files, and check the result."""
     if not config.node_name:
         config = msgspec.structs.replace(config, node_name=os.uname().nodename)
-    if config.role:  # as in Serf, it overrides a role tag from any source
-        config = msgspec.structs.replace(config, tags=config.tags | {"role": config.role}, role="")
-    if config.tags_file and not isinstance(config.tags_file, _LoadedPath):
-        config = _with_tags_from_file(config)
-    if config.services:
-        config = msgspec.structs.replace(
-            config, tags=config.tags | _service_tags(config.services), services={}
-        )
+    config = _with_all_tags(config)
     if _uses_unit_key(config, environ):
         config = _with_unit_key(config, environ)
     elif config.encrypt_file and not _has_key_from_file(config):
@@ -144,6 +143,15 @@ def agent_sources(
         environment_source(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
         flag_source(AgentConfig, overrides),
     ]
+
+
+def _with_all_tags(config: AgentConfig) -> AgentConfig:
+    """Move the role, the content of the tags file and the services into `tags`."""
+    if config.role:  # as in Serf, it overrides a role tag from any source
+        config = msgspec.structs.replace(config, tags=config.tags | {"role": config.role}, role="")
+    if config.tags_file and not isinstance(config.tags_file, _LoadedPath):
+        config = _with_tags_from_file(config)
+    return msgspec.structs.replace(config, tags=config.tags | _service_tags(config.services), services={})
 
 
 def _with_tags_from_file(config: AgentConfig) -> AgentConfig:

@@ -36,6 +36,8 @@ PORT_ATTEMPTS = 16
 """How many times to try binding to port 0. The TCP port that the kernel picks may be in use for UDP."""
 ACCEPT_PAUSE = 0.1
 """Seconds to wait before retrying `accept` when the process is out of file descriptors or memory."""
+SWARM_PORT = 7946
+"""The port on which the Docker daemon of every Swarm node listens. It is also the default gossip port."""
 _OUT_OF_RESOURCES = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM))
 _V4_MAPPED = "::ffff:"
 
@@ -237,12 +239,14 @@ def _bind(kind: socket.SocketKind, host: str, port: int) -> socket.socket:
             sock.listen(BACKLOG)
     except OSError as error:
         sock.close()
-        raise StartError(f"cannot bind {shown}: {os_reason(error)}{_bind_hint(error)}") from None
+        raise StartError(f"cannot bind {shown}: {os_reason(error)}{_bind_hint(error, port)}") from None
     return sock
 
 
-def _bind_hint(error: OSError) -> str:
+def _bind_hint(error: OSError, port: int) -> str:
     match error.errno:
+        case errno.EADDRINUSE if port == SWARM_PORT:
+            return f" (by Docker Swarm or another agent? use another port, such as --bind :{port + 1})"
         case errno.EADDRINUSE:
             return " (another agent? try --bind)"
         case errno.EADDRNOTAVAIL:

@@ -53,18 +53,13 @@ def _run(
 
     postpone_collections()
     import_trio()
-    from gossip.agent.service import PROGRAM, main, refuse
+    from gossip.agent.service import main
 
-    if port_timeout is not None:
-        from gossip.agent.config.sources import load_config
-        from gossip.cli.supervised_agent import wait_until_joinable
-        from gossip.errors import ConfigError
+    if port_timeout is None:
+        return main(flags, config_files)
+    from gossip.cli.supervised_agent import run_supervised
 
-        try:
-            wait_until_joinable(load_config(flags, config_files), port_timeout, needs_address=needs_address)
-        except ConfigError as error:
-            return refuse(PROGRAM, error)
-    return main(flags, config_files)
+    return run_supervised(flags, config_files, port_timeout, needs_address=needs_address)
 
 
 @documented(
