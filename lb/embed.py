@@ -22,6 +22,7 @@ from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
+from lb.deploy.release_history import ReleaseHistory
 from lb.local_addresses import local_addresses
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
@@ -134,12 +135,13 @@ async def run_balancer(
     adapter = BalancerAdapter(balancer)
     controller = Controller(settle, with_agent_listeners(agent.config, plan), adapter, DecisionTrigger())
     agent.driver.observers.append(controller.observe)
+    history = ReleaseHistory()
     failures = 0
     try:
         with _announced(agent), fields_in_messages(log):
             while True:
                 began = trio.current_time()
-                error = await _run_until_failure(agent, controller, adapter)
+                error = await _run_until_failure(agent, controller, adapter, history)
                 if isinstance(error, ConfigError):
                     raise error
                 # The load balancer may be down for a moment, or the caller's code may have a bug.
@@ -151,11 +153,13 @@ async def run_balancer(
         agent.driver.observers.remove(controller.observe)
 
 
-async def _run_until_failure(agent: Agent, controller: Controller, adapter: BalancerAdapter) -> BaseException:
+async def _run_until_failure(
+    agent: Agent, controller: Controller, adapter: BalancerAdapter, history: ReleaseHistory
+) -> BaseException:
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controller.run, agent)
-            nursery.start_soon(DrainResponder(agent, controller.policy, adapter).run)
+            nursery.start_soon(DrainResponder(agent, controller.policy, adapter, history).run)
     except Exception as error:
         return unwrap_group(error)
     raise AssertionError("the controller runs until it is cancelled")

@@ -25,7 +25,7 @@ from gossip.deploy.steps import PROBE_INTERVAL, HealthCheckError, Steps, reasons
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
 from gossip.drain.protocol import HOLD_VERSION
-from gossip.drain.releases import rollback_advice, rollback_release, working_releases
+from gossip.drain.releases import deploy_state, rollback_advice, rollback_release
 from gossip.drain.targets import endpoints
 from gossip.phrases import shortened
 
@@ -86,7 +86,7 @@ class _Deploy:
         steps = self._steps
         view = await steps.own.view()
         hold = await steps.new_hold(Kind.DEPLOY, Phase.CLAIMING)
-        own, *others = (working_releases(member.tags) for member in (view.me, *view.others))
+        own, *others = (deploy_state(member.tags) for member in (view.me, *view.others))
         self._rollback_release = rollback_release(hold, [own]) or rollback_release(hold, others)
         queue = Queue(steps, hold, view)
         steps.require_wanted = queue.require_wanted

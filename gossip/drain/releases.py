@@ -12,6 +12,7 @@ A deploy without a name removes that tag, because the service may then run anyth
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple, Protocol
 
 from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
 from gossip.errors import ConfigError
@@ -50,21 +51,38 @@ def releases_in(tags: Mapping[str, str]) -> dict[str, str]:
     return {service: name for service, name in names.items() if _NAME.fullmatch(name)}
 
 
-def working_releases(tags: Mapping[str, str]) -> dict[str, str]:
-    """Return the same as `releases_in`, or nothing if a deploy has failed on the member's host."""
-    has_failed = any(hold.phase is Phase.FAILED for hold in holds_in(tags))
-    return {} if has_failed else releases_in(tags)
+class DeployState(Protocol):
+    """What deploys have left on one member."""
+
+    @property
+    def holds(self) -> Iterable[Hold]:
+        """The member's deploys and drains."""
+
+    @property
+    def releases(self) -> Mapping[str, str]:
+        """The member's releases, as `releases_in` returns them."""
 
 
-def rollback_release(failed: Hold, members: Iterable[Mapping[str, str]]) -> str:
+class _ParsedTags(NamedTuple):
+    holds: Iterable[Hold]
+    releases: Mapping[str, str]
+
+
+def deploy_state(tags: Mapping[str, str]) -> DeployState:
+    """Return the holds and the releases in a member's `tags`."""
+    return _ParsedTags(holds_in(tags), releases_in(tags))
+
+
+def rollback_release(failed: Hold, members: Iterable[DeployState]) -> str:
     """Return the release that most members run instead of the `failed` deploy's, or "" if there is none.
 
-    Each member is given as its `working_releases`.
+    A member does not count if a deploy has failed on its host.
     """
     services = {target.service for target in failed.targets}
     counts: Counter[str] = Counter()
-    for releases in members:
-        counts.update({name for service, name in releases.items() if service in services})
+    for member in members:
+        if all(hold.phase is not Phase.FAILED for hold in member.holds):
+            counts.update({name for service, name in member.releases.items() if service in services})
     del counts[failed.release]
     return min(counts, key=lambda name: (-counts[name], name), default="")
 

@@ -13,6 +13,7 @@ from lb.api.server import SOCKET_NAME, serve
 from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller
+from lb.deploy.release_history import ReleaseHistory
 from lb.drift.monitor import DriftMonitor
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.failover.hung_servers import HungServerFailover
@@ -57,6 +58,7 @@ class ControlPlane:
     ) -> None:
         config = settings()
         target, applier, balancer, controller, failover, drains, history = core
+        self._releases = ReleaseHistory()
         sources = StatusSources(
             drifted=lambda: self.drift.drifted,
             failed_balancers=lambda: self._replication.peers(MemberStatus.FAILED),
@@ -67,6 +69,7 @@ class ControlPlane:
             certificates=certificates,
             retired=retired,
             other_balancers=lambda: self._replication.peers(MemberStatus.ALIVE),
+            release_history=self._releases,
         )
         self.reporter = StatusReporter(agent, controller, applier, target.haproxy.observer, sources)
         outcomes = Outcomes(controller, applier, target, self.reporter)
@@ -97,9 +100,7 @@ class ControlPlane:
         agent, core = self._agent, self._core
         if (running := await core.target.running.read_good()) is not None:
             self.drift.note(running)
-        drains = DrainResponder(
-            agent, core.controller.policy, core.balancer, self._blockers, self.reporter.releases
-        )
+        drains = DrainResponder(agent, core.controller.policy, core.balancer, self._releases, self._blockers)
         agent.before_finish_leave = drains.finish
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replication.run)

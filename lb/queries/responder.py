@@ -17,6 +17,7 @@ from lb.drain.leaves import Leave
 from lb.policy.snapshot import Policy
 from lb.queries.hold_inquiry import Blockers
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
+from lb.queries.release_monitor import monitor_releases
 
 MIN_POLL_TIME = 0.5
 """Seconds that a poll may take even if a query is due earlier."""
@@ -32,8 +33,8 @@ class DrainResponder:
         agent: Agent,
         policy: Policy,
         balancer: DrainingBalancer,
+        history: ReleaseHistory,
         blockers: Callable[[], Blockers] = Blockers,
-        history: ReleaseHistory | None = None,
     ) -> None:
         self._agent = agent
         self._balancer = balancer
@@ -44,7 +45,12 @@ class DrainResponder:
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
     async def run(self) -> None:
-        """Answer until cancelled."""
+        """Answer until cancelled, and keep the release history on which the responses depend."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(monitor_releases, self._policy, self._balancer, self._queries.history)
+            await self._answer()
+
+    async def _answer(self) -> None:
         self._agent.queries.respondents.append(self._receive)
         self._policy.on_member.append(self._queries.observe)
         try:

@@ -34,7 +34,6 @@ from gossip.ipc.overview_bodies import as_json_object
 from gossip.settings.duration import Seconds
 from lb.decision_log import waits_and_remedies
 from lb.deploy.backend_hosts import Snapshot, StoppedRelease
-from lb.deploy.release_history import ReleaseHistory
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.offload import offload
 from lb.policy.decision import PolicyPhase
@@ -71,6 +70,7 @@ if TYPE_CHECKING:
     from gossip.serf.queries import IncomingQuery
     from lb.certificates.store import CertificateSet
     from lb.controller import Controller
+    from lb.deploy.release_history import ReleaseHistory
     from lb.haproxy.api.observer import WorkerObserver
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.policy.decision import PlanStep
@@ -83,8 +83,6 @@ log = logging.getLogger("lb")
 NO_STATISTICS = HealthLine(Severity.UNKNOWN, "HAProxy does not respond")
 OUTAGE_CHECK_INTERVAL = 0.9
 """Minimum seconds between two checks for outages. It is just below the interval of an idle poll."""
-RELEASE_CHECK_INTERVAL = 0.003
-"""Seconds, per server, between two checks of whether the releases serve well."""
 MAX_WAITING_QUERIES = 64
 """Health queries that may wait for their responses. Further queries get no response."""
 _PHASE_PROBLEMS = {
@@ -94,7 +92,7 @@ _PHASE_PROBLEMS = {
 
 
 class StatusSources(NamedTuple):
-    """Functions that return the parts of the status which other components own."""
+    """The parts of the status that other components own."""
 
     drifted: Callable[[], Mapping[str, float]]  # load balancers with another server list, and since when
     failed_balancers: Callable[[], Sequence[str]]
@@ -105,6 +103,7 @@ class StatusSources(NamedTuple):
     certificates: Callable[[], CertificateSet | None]  # None without a certificate directory
     retired: Callable[[], Set[str]]  # the backends that a reload has removed from the settings
     other_balancers: Callable[[], Sequence[str]]  # those that are alive
+    release_history: ReleaseHistory
 
 
 class StatusReporter:
@@ -128,8 +127,6 @@ class StatusReporter:
         self._sources = sources
         self._judge = BackendJudge(observer.error_rates)
         self._peers = PeerHealth(agent, sources.other_balancers)
-        self.releases = ReleaseHistory()
-        self._next_release_check = -math.inf
         self._changes = ChangeHistory()
         self._servers = ServerHistory()
         self._outages = Outages()
@@ -317,22 +314,11 @@ class StatusReporter:
             for outage in self._outages.observe(await self._backends(view), now):
                 _log_outage(outage, now)
                 self._wake_dashboard()
-        if now >= self._next_release_check:
-            self._next_release_check = now + max(
-                OUTAGE_CHECK_INTERVAL, RELEASE_CHECK_INTERVAL * len(view.servers)
-            )
-            await self._record_releases(self._snapshot(view))
-
-    async def _record_releases(self, snapshot: Snapshot) -> None:
-        self.releases.retain(snapshot.decisions.members)
-        for backend in snapshot.unproven_backends():
-            await trio.lowlevel.checkpoint()
-            snapshot.record_releases(backend)
 
     def _snapshot(self, view: WorkerView) -> Snapshot:
         """Combine the newest `view` with the holds. An older view shows a finished deploy as an outage."""
         decisions, rates = self._controller.decisions, self._observer.error_rates
-        return Snapshot(decisions, view.servers, rates, self.releases, trio.current_time())
+        return Snapshot(decisions, view.servers, rates, self._sources.release_history, trio.current_time())
 
     def _record(self, view: WorkerView, backends: Set[str], now: float) -> list[ServerEvent]:
         self._recorded = view.servers
@@ -406,12 +392,8 @@ class StatusReporter:
 
     def _hold_rows(self) -> Sequence[HoldOverview]:
         members = self._controller.decisions.members.values()
-
-        def working_releases() -> list[Mapping[str, str]]:
-            return [each.releases for each in members if each.is_present and not _has_failed_deploy(each)]
-
         holds = ((each.name, each.status, each.holds) for each in members if each.holds)
-        return rows_of_holds(holds, working_releases)
+        return rows_of_holds(holds, lambda: (each for each in members if each.is_present))
 
     def _certificates(self) -> CertificateReport | None:
         found = self._sources.certificates()

@@ -10,12 +10,13 @@ from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 
 from gossip.drain.holds import Hold, Kind, Phase, holds_in
-from gossip.drain.releases import rollback_advice, rollback_release, working_releases
+from gossip.drain.releases import deploy_state, rollback_advice, rollback_release
 from gossip.serf.members import MemberStatus
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable
 
+    from gossip.drain.releases import DeployState
     from gossip.ipc.overview_bodies import HoldEvent, HoldOverview
     from gossip.serf.members import SerfMember
 
@@ -82,17 +83,17 @@ def hold_rows(members: Iterable[SerfMember]) -> tuple[HoldOverview, ...]:
     """Return the holds of `members`, as `rows_of_holds` does."""
     present = [member for member in members if member.status is not MemberStatus.LEFT]
     holds = ((member.name, member.status, holds_in(member.tags)) for member in present)
-    return rows_of_holds(holds, lambda: (working_releases(member.tags) for member in present))
+    return rows_of_holds(holds, lambda: (deploy_state(member.tags) for member in present))
 
 
 def rows_of_holds(
     members: Iterable[tuple[str, MemberStatus, Iterable[Hold]]],
-    releases: Callable[[], Iterable[Mapping[str, str]]] = tuple,
+    states: Callable[[], Iterable[DeployState]],
 ) -> tuple[HoldOverview, ...]:
     """Return the holds of each named member: failed holds first, then the oldest first.
 
-    The holds of members that have left are omitted, because no agent is there to end them. `releases`
-    returns the `working_releases` of every member, and is called only after a deploy has failed.
+    The holds of members that have left are omitted, because no agent is there to end them. `states`
+    returns the state of every member, and is called only after a deploy has failed.
     """
     from gossip.ipc.overview_bodies import HoldOverview  # an idle agent does not load the IPC types
 
@@ -103,7 +104,7 @@ def rows_of_holds(
             return ""
         key = (hold.services, hold.release)
         if key not in advice:
-            advice[key] = rollback_advice(rollback_release(hold, releases()))
+            advice[key] = rollback_advice(rollback_release(hold, states()))
         undrain = f"if this release works after all, run '{_end_command(hold, name, status)}'"
         return f"on {name}, {advice[key]}; {undrain}"
 

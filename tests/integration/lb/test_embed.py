@@ -7,6 +7,7 @@ import trio
 
 import gossip
 import lb
+from lb.deploy import release_history
 from tests.integration.agent.harness import join, running
 from tests.support.agents import free_block
 from tests.support.real_haproxy import HOST, web_servers
@@ -77,4 +78,46 @@ async def test_a_deploy_waits_for_any_balancer() -> None:
         done = await trio.run_process(command, capture_stderr=True)
         assert done.stderr.endswith(b"done: web deployed and in rotation at lb\n")
         assert (["a"] in table.drains, table.drains[-1]) == (True, [])
+        nursery.cancel_scope.cancel()
+
+
+class CheckedTable(Table):
+    """A balancer in memory whose health checks fail for the members in `down`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.plan = lb.Plan(())
+        self.down: set[str] = set()
+
+    async def apply(self, plan: lb.Plan) -> None:
+        self.plan = plan
+
+    async def healths(self):
+        servers = self.plan.servers
+        return {each: lb.Health.DOWN if each.member in self.down else lb.Health.UP for each in servers}
+
+
+@pytest.mark.system
+@pytest.mark.trio
+async def test_any_balancer_does_not_blame_a_proven_release_for_a_later_outage(monkeypatch) -> None:
+    table, history = CheckedTable(), release_history.ReleaseHistory()
+    monkeypatch.setattr(release_history, "PROVING_TIME", 0.0)
+    monkeypatch.setattr("lb.embed.ReleaseHistory", lambda: history)  # to see when the release is proven
+    async with (
+        web_servers("a", "b", "c") as ports,
+        running("lb", HOST) as agent,
+        running("a", HOST, tags={"svc.web": str(ports["a"]), "rel.web": "v1"}) as a,
+        running("b", HOST, tags={"svc.web": str(ports["b"]), "rel.web": "v1"}) as b,
+        running("c", HOST, tags={"svc.web": str(ports["c"]), "rel.web": "v2"}) as c,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(lb.run_balancer, agent, table)
+        await eventually_async(lambda: agent.own_tags)
+        await join(agent, a, b)
+        await eventually_async(lambda: history.record(("web", "a"), "v1").is_proven)
+        await join(agent, c)
+        table.down = {"a"}
+        deploy = [sys.executable, "-m", "gossip", "deploy", f"--rpc-addr={c.rpc_address}", "--release=v1"]
+        done = await trio.run_process([*deploy, "true"], capture_stderr=True, check=False)
+        assert done.returncode == 0, done.stderr.decode()
         nursery.cancel_scope.cancel()
