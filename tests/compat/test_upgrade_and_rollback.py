@@ -12,7 +12,7 @@ from tests.support.load import Http, Traffic
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6")
+RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(180)]

@@ -21,7 +21,7 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1200)]
 
 DOCKERFILES = sorted(ROOT.glob("tests/compat/files/dockerfiles-*/*.Dockerfile"))
-LAST_RELEASE = "e1f79a6"
+LAST_RELEASE = "db27e75"
 RATE = 50
 
 
@@ -66,7 +66,7 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
         site.environment["IMAGE_PREFIX"] = released
         site.up(web=3)
         eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
-        assert versions(site) == {"0.2.0"}
+        assert versions(site) == {"0.3.0"}
         site.environment["IMAGE_PREFIX"] = images.prefix
         for service in order:
             upgrades[service](site, images)

@@ -8,15 +8,14 @@ from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
-WITHOUT_FAST_GOSSIP, WITHOUT_DIRECT_SENDS = "2a400aa", "e1f79a6"
+LAST_RELEASE = "db27e75"
+EARLIER_RELEASES = [pytest.param(commit, marks=pytest.mark.soak) for commit in ("2a400aa", "e1f79a6")]
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
 pytestmark = [pytest.mark.serf, pytest.mark.needs("history"), pytest.mark.timeout(180)]
 
 
-@pytest.mark.parametrize(
-    "version", [WITHOUT_DIRECT_SENDS, pytest.param(WITHOUT_FAST_GOSSIP, marks=pytest.mark.soak)]
-)
+@pytest.mark.parametrize("version", [LAST_RELEASE, *EARLIER_RELEASES])
 def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_path, version):
     released = program_of(version, tmp_path / "released")
     programs = {"ours-1": OURS, "released-1": released, "serf-1": SERF}
