@@ -9,6 +9,7 @@ from urllib.parse import unquote_to_bytes
 
 import trio
 from msgspec import to_builtins
+from msgspec.structs import asdict
 
 from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
@@ -18,6 +19,13 @@ from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.status import GRACE
 from lb.operator_drain.store import FullError
 from lb.state_files.directory import SwapError
+from lb.status.command_results import (
+    BalancerOutcome,
+    DrainResult,
+    FreezeResult,
+    RollbackResult,
+    UnfreezeResult,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -77,7 +85,7 @@ class CommandHandlers:
         except SwapError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
         log.warning("frozen by a person", extra=EVENT)
-        return as_json({"frozen": True, **await self._outcomes.of_backends()})
+        return _respond(await self._outcomes.of_backends())
 
     async def _unfreeze(self, _request: Request) -> Response:
         was_frozen = self._applier.freeze is not None
@@ -88,14 +96,8 @@ class CommandHandlers:
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
         problem = await self._wait_until_applied()
-        return as_json(
-            {
-                "frozen": False,
-                "was_frozen": was_frozen,
-                "problem": problem,
-                **await self._outcomes.of_backends(),
-            }
-        )
+        backends = await self._outcomes.of_backends()
+        return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, **asdict(backends)))
 
     async def _wait_until_applied(self) -> str:
         """Wait until HAProxy runs the desired configuration. Return why it does not, or "" if it does."""
@@ -133,8 +135,8 @@ class CommandHandlers:
         if problem:
             message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
             return error_response(HTTPStatus.CONFLICT, message)
-        change = {"id": entry.id, "at": entry.at, "reason": entry.reason}
-        return as_json({"frozen": True, **change, **await self._outcomes.of_backends()})
+        backends = await self._outcomes.of_backends()
+        return _respond(RollbackResult(id=entry.id, at=entry.at, reason=entry.reason, **asdict(backends)))
 
     async def _drain(self, request: Request) -> Response:
         """Drain or undrain a member's servers on all load balancers."""
@@ -154,17 +156,16 @@ class CommandHandlers:
             reason = f"the command applies only at this balancer{until}: {error}; fix that and repeat it"
             return error_response(HTTPStatus.CONFLICT, reason)
         outcomes = await self._exchange.outcomes(record, delivery.accepted)
-        return as_json(
-            {
-                "member": member,
-                "drained": is_on,
-                "at": delivery.accepted,
-                "silent": delivery.silent + delivery.rejected,
-                "rejected": delivery.rejected,
-                "failed": self._exchange.peers(MemberStatus.FAILED),
-                "balancers": [{"name": name, **to_builtins(each)} for name, each in outcomes.items()],
-            }
+        result = DrainResult(
+            member=member,
+            drained=is_on,
+            at=tuple(delivery.accepted),
+            silent=(*delivery.silent, *delivery.rejected),
+            rejected=tuple(delivery.rejected),
+            failed=tuple(self._exchange.peers(MemberStatus.FAILED)),
+            balancers=tuple(BalancerOutcome(name=name, **asdict(each)) for name, each in outcomes.items()),
         )
+        return _respond(result)
 
     async def _restore(self, earlier: DesiredConfig) -> str | None:
         """Freeze, and apply an earlier configuration. Return why it is not in effect, or None if it is.
@@ -183,6 +184,10 @@ class CommandHandlers:
                 if applier.status.needs_operator:
                     break
         return applier.status.problem if applier.is_rolling_back else None
+
+
+def _respond(result: DrainResult | FreezeResult) -> Response:
+    return as_json(to_builtins(result))
 
 
 def _find(entries: Sequence[HistoryEntry], wanted: str) -> HistoryEntry | None:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable
 from copy import copy
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 import click
@@ -17,6 +17,8 @@ from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.settings_flags import SettingsCommand, setting_flags
 from lb.cli.help import CLIENT_OPTIONS, ENVIRONMENT_PREFIX
+
+_Result = TypeVar("_Result")
 
 HELD, BROKEN = 3, 4
 _STATUS_EXIT_CODES = {"held": HELD, "broken": BROKEN}
@@ -126,8 +128,9 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
     Servers whose members leave are still drained. The freeze survives a restart of gossip-lb.
     """
     from lb.cli.format_outcome import format_freeze
+    from lb.status.command_results import FreezeResult
 
-    _show("/v1/freeze", format_freeze, output_format, lb_config_file, flags, "POST")
+    _post("/v1/freeze", FreezeResult, format_freeze, output_format, lb_config_file, flags)
 
 
 @documented("gossip-lb unfreeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
@@ -137,8 +140,9 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 def unfreeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """End a freeze or rollback, and update HAProxy with the current members."""
     from lb.cli.format_outcome import format_unfreeze
+    from lb.status.command_results import UnfreezeResult
 
-    _show("/v1/release", format_unfreeze, output_format, lb_config_file, flags, "POST")
+    _post("/v1/release", UnfreezeResult, format_unfreeze, output_format, lb_config_file, flags)
 
 
 @documented(
@@ -155,9 +159,10 @@ def rollback(change: int | None, output_format: str, lb_config_file: Path | None
     'gossip-lb unfreeze' to resume updates.
     """
     from lb.cli.format_outcome import format_rollback
+    from lb.status.command_results import RollbackResult
 
     path = f"/v1/rollback/{change or 'last'}"
-    _show(path, format_rollback, output_format, lb_config_file, flags, "POST")
+    _post(path, RollbackResult, format_rollback, output_format, lb_config_file, flags)
 
 
 @documented("gossip-lb drain web-2", exit_codes=DRAIN_EXIT_CODES, option_groups=CLIENT_OPTIONS)
@@ -197,10 +202,32 @@ def _set_drained(
     verb: str, name: str, output_format: str, lb_config_file: Path | None, flags: dict[str, object]
 ) -> int:
     from lb.cli.format_outcome import format_drain
+    from lb.status.command_results import DrainResult
 
     path = f"/v1/{verb}/{quote(os.fsencode(name), safe='')}"
-    response = _show(path, format_drain, output_format, lb_config_file, flags, "POST")
-    return HELD if response["silent"] else DONE
+    result = _post(path, DrainResult, format_drain, output_format, lb_config_file, flags)
+    return HELD if result.silent else DONE
+
+
+def _post(
+    path: str,
+    kind: type[_Result],
+    format_text: Callable[[_Result], str],
+    output_format: str,
+    lb_config_file: Path | None,
+    flags: dict[str, object],
+) -> _Result:
+    """Send a command to the load balancer, print the result, and return it."""
+    from lb.cli.api_client import request_balancer
+    from lb.cli.responses import read_response
+
+    response = request_balancer(flags, lb_config_file, path, "POST")
+    if output_format == "json":
+        show_json(response)  # with any keys that a newer load balancer has added
+        return read_response(response, kind)
+    result = read_response(response, kind)
+    click.echo(format_text(result))
+    return result
 
 
 def _show(
@@ -209,12 +236,11 @@ def _show(
     output_format: str,
     lb_config_file: Path | None,
     flags: dict[str, object],
-    method: str = "GET",
 ) -> dict[str, Any]:
     """Send a request to the load balancer, print the response, and return it."""
     from lb.cli.api_client import request_balancer
 
-    response: dict[str, Any] = request_balancer(flags, lb_config_file, path, method)
+    response: dict[str, Any] = request_balancer(flags, lb_config_file, path)
     if output_format == "json":
         show_json(response)
     elif text := format_text(response):

@@ -8,15 +8,14 @@ from collections.abc import Iterator, Sequence
 from textwrap import TextWrapper
 from time import localtime, strftime
 
-import msgspec
 from msgspec.structs import asdict
 
 from gossip.cli.hold_format import hold_texts
 from gossip.drain.health_query import Severity, percent
-from gossip.errors import CommandFailedError
 from gossip.escape import one_line, printable
 from gossip.ipc.overview_bodies import HoldOverview
 from gossip.phrases import duration_text
+from lb.cli.responses import read_response
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, ServerRow
 
 WIDTH = 80
@@ -37,12 +36,7 @@ def read_status(response: object) -> CommandStatus:
     Raises:
         CommandFailedError: the response is not a status.
     """
-    try:
-        return msgspec.convert(response, CommandStatus)
-    except msgspec.ValidationError as error:
-        raise CommandFailedError(
-            f"cannot read the status of the running gossip-lb ({error}); to see it, add --format json"
-        ) from None
+    return read_response(response, CommandStatus, "status")
 
 
 def format_status(status: CommandStatus, now: float) -> str:

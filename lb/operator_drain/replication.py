@@ -27,7 +27,8 @@ from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files.directory import SwapError
-from lb.status.outcome import SEE_STATUS, SETTLE_TIMEOUT, CommandOutcome
+from lb.status.command_results import SEE_STATUS, CommandOutcome
+from lb.status.outcome import SETTLE_TIMEOUT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

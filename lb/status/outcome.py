@@ -11,10 +11,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-import msgspec
 import trio
-from msgspec import Struct
-from msgspec.structs import replace
 
 from gossip.drain.holds import Phase
 from gossip.serf.members import MemberStatus
@@ -22,6 +19,7 @@ from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
 from lb.policy.explain import ALSO, statements
 from lb.policy.rotation import Cause, Exclusion, hold_exclusion
 from lb.policy.view import CheckState, ServerName, Traffic
+from lb.status.command_results import SEE_STATUS, CommandOutcome, FreezeResult, ServerGroup
 from lb.status.server_history import failure_text
 
 if TYPE_CHECKING:
@@ -37,11 +35,6 @@ if TYPE_CHECKING:
 SETTLE_TIMEOUT = 2.0
 """Seconds that HAProxy has to apply server states and finish first health checks before a report."""
 POLL_INTERVAL = 0.05
-MAX_OUTCOME_BYTES = 800
-"""Size of an encoded outcome. With the balancer's name, it fits into Serf's response of 1,024 bytes."""
-SHORT_LIST = 3
-"""Servers named in each group of an outcome that is too large with all names."""
-SEE_STATUS = "run 'gossip-lb status' on that balancer"
 LAST_SERVER = (
     "its backend would have fewer working servers than min_backends; the drain takes effect when another "
     "server is UP, so start or undrain one"
@@ -62,45 +55,6 @@ _REASONS = {
         "to the admin socket, or see what the check reports"
     ),
 }
-
-
-class ServerGroup(Struct, frozen=True):
-    """Servers with the same result. `servers` may name fewer than `count`."""
-
-    gets_requests: bool
-    reason: str  # why the result is not what the command asked for, and what helps; otherwise ""
-    count: int
-    servers: tuple[str, ...]
-
-
-class CommandOutcome(Struct, frozen=True):
-    """The result of a command at one balancer: groups of servers, or why the result is `unknown`."""
-
-    groups: tuple[ServerGroup, ...] = ()
-    unknown: str = ""
-    no_server: str = ""  # why the member has no server at this balancer, if that is known
-
-    def encode(self) -> bytes:
-        """Return at most `MAX_OUTCOME_BYTES`; server names and then reasons give way, counts never do."""
-        for names in (None, SHORT_LIST, 0):
-            groups = tuple(replace(group, servers=group.servers[:names]) for group in self.groups)
-            encoded = msgspec.msgpack.encode(replace(self, groups=groups))
-            if len(encoded) <= MAX_OUTCOME_BYTES:
-                return encoded
-        totals = {
-            gets: sum(g.count for g in self.groups if g.gets_requests is gets) for gets in (True, False)
-        }
-        groups = tuple(ServerGroup(gets, SEE_STATUS, count, ()) for gets, count in totals.items() if count)
-        return msgspec.msgpack.encode(
-            CommandOutcome(groups, self.unknown and SEE_STATUS, self.no_server and SEE_STATUS)
-        )
-
-    @staticmethod
-    def decode(payload: bytes) -> CommandOutcome:
-        """Return the outcome in another balancer's response."""
-        with suppress(msgspec.MsgspecError, ValueError, RecursionError):
-            return msgspec.msgpack.decode(payload, type=CommandOutcome)
-        return CommandOutcome(unknown=f"its response is invalid; {SEE_STATUS}")
 
 
 class Outcomes:
@@ -149,8 +103,8 @@ class Outcomes:
                 results[name] = False, STICKY if row.has_cookie and row.traffic is Traffic.DRAINED else ""
         return CommandOutcome(_grouped(results))
 
-    async def of_backends(self) -> dict[str, object]:
-        """Return the servers and backends that get no requests, as keys for the response to a command.
+    async def of_backends(self) -> FreezeResult:
+        """Return whether updates are frozen, and the servers and backends that get no requests.
 
         Servers of weight 0 and unused backup servers are left out: they are idle by design.
         """
@@ -165,12 +119,13 @@ class Outcomes:
             if name.backend in backends and (row.is_down or row.is_drained)
         }
         status = await self._overview.read()
-        return {
-            "idle": msgspec.to_builtins(_grouped(idle)),
-            "unserved": status.unserved,
-            "on_backup": status.on_backup,
-            "statistics_error": status.statistics_error,
-        }
+        return FreezeResult(
+            frozen=self._applier.freeze is not None,
+            idle=_grouped(idle),
+            unserved=status.unserved,
+            on_backup=status.on_backup,
+            statistics_error=status.statistics_error,
+        )
 
     async def _settled_servers(self, backends: Callable[[], Collection[str]]) -> Servers:
         """Return the servers once nothing in `backends` is about to change, or after `SETTLE_TIMEOUT`.

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lb.status.outcome import MAX_OUTCOME_BYTES, CommandOutcome, ServerGroup
+from lb.status.command_results import MAX_OUTCOME_BYTES, CommandOutcome, ServerGroup
 
 GROUPS = st.builds(
     lambda gets, length, count: ServerGroup(gets, "r" * length, count, ("web/" + "s" * 60,) * count),
