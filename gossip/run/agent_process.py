@@ -56,6 +56,10 @@ class AgentProcess:
         except BlockingIOError:
             return []
 
+    def rename(self, name: str) -> None:
+        """Give the agents that start from now on the member name `name`."""
+        self._environment["GOSSIP_NODE_NAME"] = name
+
     def send(self, number: int) -> None:
         """Send the agent a signal."""
         if self.pid is not None:

@@ -85,6 +85,8 @@ class Parent:
                 self._supervisor.handle_serving()
             elif name == reports.JOINING:
                 self._supervisor.handle_agent_joining()
+            elif name == reports.RENAMED:
+                self._agent.rename(" ".join(values))
             elif name == reports.READY:
                 self._perform(self._supervisor.handle_agent_ready(time.monotonic()))
 
