@@ -1,6 +1,6 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-guard bench-accept bench-lb papers
+.PHONY: bench bench-guard bench-accept bench-lb papers mutants
 
 bench bench-guard bench-accept: $(VENV)/ready peers
 bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (13 min, idle machine)
@@ -28,3 +28,6 @@ papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an h
 	$(BIN)/python -m benchmarks.papers.swim --svg build/swim.svg
 	$(BIN)/python -m benchmarks.papers.lifeguard --svg build/lifeguard.svg
 	$(BIN)/python -m benchmarks.papers.rapid --svg build/rapid.svg
+
+mutants: $(VENV)/ready peers  ## list small bugs that no test notices (ARGS="--since main" or ARGS="lb/policy --count 20")
+	$(BIN)/python -m benchmarks.mutation $(ARGS)

@@ -1,228 +1,158 @@
-"""Inject bugs into a copy of the code and report which tests detect them.
+"""Put small bugs into a copy of the working tree, and list those that no test notices.
 
-    python -m benchmarks.mutation deliberate                    # the bugs in bugs.py, against tests and swarm
-    python -m benchmarks.mutation random --count 200 --seed 1   # random mutants of gossip.swim
-    python -m benchmarks.mutation random --package lb/policy    # random mutants of another package
-    python -m benchmarks.mutation omissions                     # dropped operands and missing resets
-    python -m benchmarks.mutation ablation                      # disable each load balancer rule in turn
+    make mutants                                       # the lines that are not committed yet
+    make mutants ARGS="--since main"                   # the lines changed since a commit
+    make mutants ARGS="lb/policy --count 20 --seed 7"  # a sample of a package
 
-`random` needs Cosmic Ray in the environment that runs this command. The tests themselves run in the project's
-environment (--python).
+The exit code is 1 if a mutant survives.
 """
 
 import argparse
-import os
-import shutil
+import fcntl
+import re
+import subprocess
 import sys
-import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
-from tempfile import TemporaryDirectory
+from random import Random
 
-from benchmarks.mutation.bugs import BUGS, BugGoneError
-from benchmarks.mutation.detectors import SITES, Detector, Swarm, Tests, is_named
-from benchmarks.mutation.equivalents import why_equivalent
-from benchmarks.mutation.journal import Finding, Journal
-from benchmarks.mutation.mutants import Mutant, draw
-from benchmarks.mutation.omissions import draw_omissions
-from benchmarks.mutation.rules import RULES
-from benchmarks.mutation.table import deliberate_lines, random_lines
-from benchmarks.mutation.tree import ROOT, Tree, commit_of
+from benchmarks.mutation.coverage_map import CoverageMap, is_product
+from benchmarks.mutation.fork_server import ForkServer
+from benchmarks.mutation.mutants import Mutant, mutants_of
+from benchmarks.mutation.probes import location_of
+from benchmarks.mutation.sandbox import STATE, Sandbox, git, working_tree
+from benchmarks.mutation.trials import Trials, choose_tests, file_of
 
-PROTOCOL_TESTS = Tests("tests of the core", ("tests/unit/swim", "tests/unit/serf"))
-SIMULATOR_TESTS = Tests("tests of the simulator", ("tests/unit/sim",))
-WHOLE_SWARM = Swarm("swarm, seeds 0 to 49", 49)
-PROPERTIES = Tests("tests/unit/properties", ("tests/unit/properties",))
-SHORT_SWARM = Swarm("swarm, seeds 0 to 19", 19)
-DETECTORS: dict[str, tuple[Detector, ...]] = {
-    "gossip/swim": (
-        Tests("tests/unit/swim", ("tests/unit/swim",)),
-        Tests("tests/unit/serf", ("tests/unit/serf",)),
-        Tests("tests/unit/sim", ("tests/unit/sim",)),
-        PROPERTIES,
-        SHORT_SWARM,
-    ),
-    "gossip/serf": (
-        Tests("tests/unit/serf", ("tests/unit/serf",)),
-        Tests("tests/unit/sim", ("tests/unit/sim",)),
-        PROPERTIES,
-        SHORT_SWARM,
-    ),
-    "lb/policy": (Tests("tests/unit/lb/policy", ("tests/unit/lb/policy",)),),
+RELATED_TESTS = {
+    "gossip/swim/": ("tests/unit",),
+    "gossip/serf/": ("tests/unit",),
+    "gossip/run/": ("tests/unit/run", "tests/integration/run"),
+    "gossip/": ("tests/unit", "tests/integration"),
+    "lb/policy/": ("tests/unit/lb",),
+    "lb/": ("tests/unit/lb", "tests/integration/lb"),
 }
-"""For each package, the detectors that are run against a random mutant, in order, until one kills it."""
+"""The default for --tests. The first prefix that matches a module counts."""
+
+_HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
 
 
-def deliberate(tree: Tree, journal: Journal) -> int:
-    """Run every detector against every deliberate bug. Return 1 if any bug goes undetected."""
-    findings = []
-    for bug in BUGS:
-        finding = journal.get(tree.commit, bug.name)
-        if finding is None:
-            text = bug.put_into(tree.read(bug.module))
-            began = time.monotonic()
-            caught = {
-                detector.name: run_detector(detector, tree, bug.module, text, only_first=False)
-                for detector in (PROTOCOL_TESTS, SIMULATOR_TESTS, WHOLE_SWARM)
-            }
-            finding = Finding(tree.commit, bug.name, bug.right, bug.wrong, caught, _since(began))
-            journal.add(finding)
-            _print_progress(finding, len(findings) + 1, len(BUGS))
-        findings.append(finding)
-    names = (PROTOCOL_TESTS.name, SIMULATOR_TESTS.name)
-    print("\n".join(deliberate_lines(findings, names, WHOLE_SWARM.name)))
-    return 0 if all(finding.killer for finding in findings) else 1
-
-
-def ablation(tree: Tree, sites: int, chosen: str) -> int:
-    """Disable each rule whose module or name contains `chosen`. Return 1 if that ever breaks nothing."""
-    swarm = Swarm("simulated sites", sites - 1, SITES)
-    rules = [
-        (rule, rule.put_into(tree.read(rule.module)))
-        for rule in RULES
-        if chosen in f"{rule.module} {rule.name}"
-    ]
-    print("| rule | what fails without it |\n|---|---|")
-    is_needless = False
-    for rule, text in rules:
-        detector = Tests(rule.name, tuple(rule.tests.split())) if rule.tests else swarm
-        caught = run_detector(detector, tree, rule.module, text, only_first=True)
-        print(f"| {rule.name} | {caught[0] if caught else '**nothing**'} |", flush=True)
-        is_needless |= not caught
-    return int(is_needless)
-
-
-def random(tree: Tree, journal: Journal, package: str, mutants: Sequence[Mutant]) -> int:
-    """Run the detectors of `package` against each mutant, stopping at the first that kills it."""
-    findings = []
-    detectors = DETECTORS[package]
-    for mutant in mutants:
-        name = str(mutant.candidate)
-        finding = journal.get(tree.commit, name)
-        if finding is None:
-            caught: dict[str, tuple[str, ...]] = {}
-            began = time.monotonic()
-            module = mutant.candidate.module
-            # An equivalent mutant cannot be killed, so skip the slower detectors.
-            is_equivalent = why_equivalent(mutant.before, mutant.after) is not None
-            for detector in detectors[:2] if is_equivalent else detectors:
-                caught[detector.name] = run_detector(detector, tree, module, mutant.text, only_first=True)
-                if caught[detector.name]:
-                    break
-            finding = Finding(tree.commit, name, mutant.before, mutant.after, caught, _since(began))
-            journal.add(finding)
-            _print_progress(finding, len(findings) + 1, len(mutants))
-        findings.append(finding)
-    print("\n".join(random_lines(findings)))
-    return 0
-
-
-def run_detector(
-    detector: Detector, tree: Tree, module: str, text: str, *, only_first: bool
-) -> tuple[str, ...]:
-    """Run `detector` with the source of `module` replaced by `text`, and return its failures.
-
-    Raises:
-        SystemExit: the detector hangs or crashes, and also fails on the unmodified code.
-    """
-    with tree.changed(module, text):
-        caught = detector.run(tree, module, only_first=only_first)
-    # A hang or crash can be caused by the bug or by the machine, so check without the bug.
-    if caught and not is_named(caught[0]) and (without := detector.run(tree, module, only_first=True)):
-        raise SystemExit(f"{detector.name} also fails on the unmodified code: {without[0]}")
-    return caught
-
-
-def check_tree(tree: Tree, package: str) -> None:
-    """Check that all detectors pass on the unmodified code, and that they really test the copy.
-
-    Raises:
-        SystemExit: either check fails. The message gives the reason.
-    """
-    module = tree.modules(package)[-1]
-    for detector in DETECTORS[package]:
-        began = time.monotonic()
-        caught = detector.run(tree, module, only_first=True)
-        if caught:
-            raise SystemExit(f"{detector.name} also fails on the unmodified code: {caught[0]}")
-        print(f"{detector.name} passes on the unmodified code ({_since(began):.1f} s)", file=sys.stderr)
-        with tree.changed(module, "raise ImportError\n"):
-            if not detector.run(tree, module, only_first=True):
-                raise SystemExit(
-                    f"{detector.name} does not test the copy: it passes even if {module} is broken"
-                )
+class UsageError(Exception):
+    """The command cannot run as given."""
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Return 0 on success, or 1 if a bug went undetected or a rule is unneeded. Exit with 2 on misuse."""
-    parser = argparse.ArgumentParser(
-        prog="python -m benchmarks.mutation", description=__doc__.splitlines()[0]
-    )
-    parser.add_argument("what", choices=("deliberate", "random", "omissions", "ablation"))
-    parser.add_argument("--sites", type=int, default=1000, help="maximum simulated runs per rule [1000]")
-    parser.add_argument("--rule", default="", help="only rules whose module or name contains this text")
-    parser.add_argument(
-        "--package", choices=DETECTORS, default="gossip/swim", help="package to mutate [gossip/swim]"
-    )
-    parser.add_argument("--count", type=int, default=200, help="number of random mutants [200]")
-    parser.add_argument("--seed", type=int, default=1, help="seed that selects the mutants [1]")
-    parser.add_argument("--commit", default="HEAD", help="commit to inject bugs into [HEAD]")
-    parser.add_argument("--python", default=str(ROOT / ".venv/bin/python"), help="interpreter for the tests")
-    parser.add_argument("--journal", type=Path, help="save results here, and skip those already saved")
-    parser.add_argument("--unchecked", action="store_true", help="skip the initial run on unmodified code")
-    options = parser.parse_args(arguments)
-    if options.count < 1:
-        parser.error(f"--count must be at least 1, not {options.count}")
-    # The copy of the code has no peers, and a skipped test would make a rule look unneeded.
-    os.environ["PATH"] += f":{ROOT}/.peers/usr/sbin:{ROOT}/.peers/usr/bin"
-    if options.what == "ablation" and not shutil.which("haproxy"):
-        parser.error("haproxy is missing: run 'make peers'")
+    """Return 0 if all mutants are killed, 1 if one survives, and 2 for invalid arguments."""
+    options = _parse(arguments)
+    STATE.mkdir(parents=True, exist_ok=True)
     try:
-        with (
-            TemporaryDirectory() as folder,
-            closing(Tree(commit_of(options.commit), Path(folder), options.python)) as tree,
-        ):
-            return run_subcommand(tree, options)
-    except ImportError as error:
-        parser.error(f"{error}: `random` needs Cosmic Ray (pip install cosmic-ray)")
-    except BugGoneError as error:
-        parser.error(str(error))
+        with (STATE / "lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # all runs in this working tree share the copies
+            files = working_tree()
+            mutants = _select_mutants(files, options)
+            test_files = _select_test_files(files, options.tests or _related_tests(mutants))
+            killed = _run(files, mutants, test_files, options.budget)
+    except (UsageError, FileNotFoundError) as error:
+        print(f"mutants: {error}", file=sys.stderr)
+        return 2
+    except subprocess.CalledProcessError as error:
+        print(f"mutants: git: {error.stderr.strip()}", file=sys.stderr)
+        return 2
+    print(f"{killed} of {len(mutants)} mutants killed")
+    return int(killed < len(mutants))
 
 
-def run_subcommand(tree: Tree, options: argparse.Namespace) -> int:
-    """Run the selected subcommand and return the exit code.
-
-    Raises:
-        BugGoneError: the code that a deliberate bug replaces no longer exists.
-        ImportError: Cosmic Ray is not installed.
-    """
-    if options.what == "ablation":
-        return ablation(tree, options.sites, options.rule)
-    mutants: Sequence[Mutant] = ()
-    if options.what == "random":
-        mutants = draw(tree, options.package, options.count, options.seed)
-    elif options.what == "omissions":
-        mutants = draw_omissions(tree, options.package, options.count, options.seed)
-    else:
-        for bug in BUGS:  # fail early if a bug no longer applies
-            bug.put_into(tree.read(bug.module))
-    if not options.unchecked:
-        check_tree(tree, options.package)
-    print(f"commit {tree.commit}", file=sys.stderr)
-    journal = Journal(options.journal)
-    return random(tree, journal, options.package, mutants) if mutants else deliberate(tree, journal)
-
-
-def _since(began: float) -> float:
-    return round(time.monotonic() - began, 1)
-
-
-def _print_progress(finding: Finding, number: int, of: int) -> None:
-    by = (
-        "; ".join(f"{name}: {by[0]} ({len(by)})" for name, by in finding.caught.items() if by) or "UNDETECTED"
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="mutants", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    print(f"{number}/{of} {finding.seconds:.1f}s {finding.name}: {by}", file=sys.stderr, flush=True)
+    add = parser.add_argument
+    add("paths", nargs="*", metavar="PATH", help="packages or modules to mutate")
+    add("--since", metavar="COMMIT", help="only the lines changed since this commit [HEAD, without a PATH]")
+    add("--count", type=int, help="size of the random sample from each PATH [all mutants]")
+    add("--seed", type=int, default=1, help="seed of the sample [1]")
+    add("--tests", nargs="+", metavar="PATH", help="test files or directories [those of the package]")
+    add("--budget", type=float, default=60, metavar="SECONDS", help="test time for each mutant [60]")
+    add("--survivors", type=Path, metavar="FILE", help="only the survivors in this output of an earlier run")
+    options = parser.parse_args(arguments)
+    for name in ("count", "budget"):
+        value = getattr(options, name)
+        if value is not None and not value > 0:
+            parser.exit(2, f"mutants: --{name} must be greater than 0, not {value}\n")
+    if not (options.paths or options.since or options.survivors):
+        options.since = "HEAD"
+    return options
+
+
+def _select_mutants(files: Mapping[str, bytes], options: argparse.Namespace) -> list[Mutant]:
+    selected = []
+    for path in options.paths or ["."]:
+        modules = [file for file in filter(is_product, files) if Path(file).is_relative_to(path)]
+        if not modules:
+            raise UsageError(f"{path} contains no module of gossip or lb; give a path such as lb/policy")
+        mutants = [mutant for module in modules for mutant in mutants_of(module, files[module].decode())]
+        if options.since:
+            mutants = _changed_since(options.since, mutants)
+        if options.survivors:
+            survivors = set(re.findall(r"^SURVIVED (\S+):\d+ (.*)  \[", options.survivors.read_text(), re.M))
+            mutants = [mutant for mutant in mutants if (mutant.module, mutant.change) in survivors]
+        if options.count and options.count < len(mutants):
+            mutants = Random(options.seed).sample(mutants, options.count)
+        selected += sorted(mutants, key=lambda mutant: (mutant.module, mutant.lines[0]))
+    return selected
+
+
+def _changed_since(commit: str, mutants: Iterable[Mutant]) -> list[Mutant]:
+    untracked = git("ls-files", "--others", "--exclude-standard").splitlines()
+    changed = set()
+    for module in filter(is_product, git("diff", "--name-only", commit, "--").splitlines()):
+        for start, count in _HUNK.findall(git("diff", "--no-color", "--unified=0", commit, "--", module)):
+            changed.update((module, int(start) + offset) for offset in range(int(count or 1)))
+    return [
+        mutant
+        for mutant in mutants
+        if mutant.module in untracked or any((mutant.module, line) in changed for line in mutant.lines)
+    ]
+
+
+def _related_tests(mutants: Iterable[Mutant]) -> set[str]:
+    prefixes = {next(filter(mutant.module.startswith, RELATED_TESTS)) for mutant in mutants}
+    return {path for prefix in prefixes for path in RELATED_TESTS[prefix]}
+
+
+def _select_test_files(files: Iterable[str], paths: Iterable[str]) -> list[str]:
+    test_files = [file for file in files if Path(file).match("test_*.py")]
+    selected = set()
+    for path in paths:
+        found = [file for file in test_files if Path(file).is_relative_to(path)]
+        if not found:
+            raise UsageError(f"{path} contains no test file; give a path such as tests/unit")
+        selected.update(found)
+    return sorted(selected)
+
+
+def _run(files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str], budget: float) -> int:
+    """Print the result for each mutant, and return how many were killed."""
+    if not mutants:
+        return 0
+    coverage = CoverageMap(files, test_files)
+    locations = [location_of(m.module, m.function, m.statement, m.source.split("\n")) for m in mutants]
+    covering = {location: list(coverage.tests_of(location)) for location in set(locations)}
+    chosen = {location: choose_tests(location[0], tests, budget) for location, tests in covering.items()}
+    needed_files = sorted({file_of(test) for tests in chosen.values() for test in tests})
+    sandbox, killed = Sandbox("mutated", files), 0
+    # Without any file, pytest would collect the whole suite.
+    with closing(ForkServer(sandbox, needed_files or test_files[:1])) as server:
+        trials = Trials(sandbox, server)
+        for mutant, location in zip(mutants, locations, strict=True):
+            name = f"{mutant.module}:{mutant.lines[0]} {mutant.change}"
+            if killer := trials.find_killer(mutant, chosen[location]):
+                killed += 1
+                line = f"killed   {name}  [{killer.outcome.value}: {killer.test}]"
+            else:
+                line = f"SURVIVED {name}  [{len(chosen[location])} of {len(covering[location])} tests]"
+            print(line, flush=True)
+    return killed
 
 
 if __name__ == "__main__":

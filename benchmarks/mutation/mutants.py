@@ -1,151 +1,155 @@
-"""Generates random mutants with Cosmic Ray's operators (numbers, comparisons, arithmetic, conditions).
+"""Generates the mutants of a module. Each mutant changes one statement in one function.
 
-A source location is chosen first, and then one of its mutations. With a uniform choice among all mutations,
-most would be one of the dozen replacements for each ``+`` or ``<``. Mutations that have no effect at run
-time, such as changes to annotations, are skipped.
+Most mutants omit something, because branch coverage does not notice an omission.
 """
 
 import ast
-from collections.abc import Iterator, Sequence
+import copy
+from collections.abc import Iterator
 from dataclasses import dataclass
-from random import Random
 
-from benchmarks.mutation.tree import Tree
+Function = ast.FunctionDef | ast.AsyncFunctionDef
 
-
-@dataclass(frozen=True, order=True)
-class Candidate:
-    """One possible mutation at one location in a module."""
-
-    module: str
-    start: tuple[int, int]  # line (starting at 1) and column
-    end: tuple[int, int]
-    operator: str
-    occurrence: int
-
-    @property
-    def location(self) -> tuple[str, tuple[int, int], tuple[int, int]]:
-        """The module, start and end of the mutated code."""
-        return self.module, self.start, self.end
-
-    def __str__(self) -> str:
-        """Return a name that is stable across runs on the same commit."""
-        return f"{self.module}:{self.start[0]}:{self.start[1]} {self.operator} {self.occurrence}"
+_OTHER_COMPARISON = {
+    ast.Lt: ast.LtE,
+    ast.LtE: ast.Lt,
+    ast.Gt: ast.GtE,
+    ast.GtE: ast.Gt,
+    ast.Eq: ast.NotEq,
+    ast.NotEq: ast.Eq,
+}
+_TYPE_FIELDS = ("annotation", "returns")
 
 
 @dataclass(frozen=True)
 class Mutant:
-    """An applied mutation: the module's new text, and the changed lines before and after."""
+    """Replaces `node`, which is `statement` or a part of it, with `replacement`."""
 
-    candidate: Candidate
-    text: str
-    before: str
-    after: str
+    module: str  # the path, relative to the repository
+    source: str
+    function: str
+    statement: ast.stmt
+    node: ast.expr | ast.stmt
+    replacement: ast.expr | ast.stmt
 
+    @property
+    def lines(self) -> range:
+        """The numbers of the replaced lines."""
+        return range(self.node.lineno, self.node.end_lineno + 1)
 
-def candidates(tree: Tree, package: str) -> list[Candidate]:
-    """Return all possible mutations of the modules in `package`, sorted. This needs Cosmic Ray."""
-    from cosmic_ray.ast import ast_nodes, get_ast
-    from cosmic_ray.plugins import get_operator, operator_names
+    @property
+    def change(self) -> str:
+        """A description that stays the same when other lines of the module change."""
+        return f"{self.function}: {ast.unparse(self.node)}  ->  {ast.unparse(self.replacement)}"
 
-    classes = [(name, get_operator(name)) for name in sorted(operator_names())]
-    operators = [(name, known()) for name, known in classes if not known.arguments()]
-    found = []
-    for module in tree.modules(package):
-        nodes = list(ast_nodes(get_ast(tree.read(module))))
-        for name, operator in operators:
-            locations = [location for node in nodes for location in operator.mutation_positions(node)]
-            found += [
-                Candidate(module, start, end, name, number) for number, (start, end) in enumerate(locations)
-            ]
-    return sorted(found)
-
-
-def in_random_order(found: Sequence[Candidate], rng: Random) -> Iterator[Candidate]:
-    """Yield all candidates in random order, in rounds that take one candidate from each location."""
-    by_location: dict[tuple[str, tuple[int, int], tuple[int, int]], list[Candidate]] = {}
-    for candidate in found:
-        by_location.setdefault(candidate.location, []).append(candidate)
-    for at_location in by_location.values():
-        rng.shuffle(at_location)
-    while by_location:
-        locations = list(by_location)
-        rng.shuffle(locations)
-        for location in locations:
-            yield by_location[location].pop()
-            if not by_location[location]:
-                del by_location[location]
+    def mutated_source(self) -> str:
+        """Return the module's new text, in which all other lines keep their numbers."""
+        lines = self.source.encode().splitlines(keepends=True)  # the columns of a node count bytes
+        first, last = self.lines[0], self.lines[-1]
+        before = b"".join(lines[: first - 1]) + lines[first - 1][: self.node.col_offset]
+        after = lines[last - 1][self.node.end_col_offset :] + b"".join(lines[last:])
+        text = ast.unparse(self.replacement) + "\n" * (last - first)
+        if isinstance(self.node, ast.expr):
+            text = f"({text})"
+        return before.decode() + text + after.decode()
 
 
-def draw(tree: Tree, package: str, count: int, seed: int) -> list[Mutant]:
-    """Return `count` mutants of `package`. The commit, seed and Cosmic Ray version determine which."""
-    from cosmic_ray.mutating import mutate_code
-    from cosmic_ray.plugins import get_operator
+def mutants_of(module: str, source: str) -> Iterator[Mutant]:
+    """Yield all mutants of `source`, which is the text of `module`."""
+    for name, function in functions(ast.parse(source)):
+        for statement in statements(function):
+            for node, replacement in _changes(statement):
+                yield Mutant(module, source, name, statement, node, replacement)
 
-    drawn: list[Mutant] = []
-    seen: set[tuple[str, str]] = set()  # two operators can produce the same text
-    for candidate in in_random_order(candidates(tree, package), Random(seed)):
-        if len(drawn) == count:
-            break
-        original = tree.read(candidate.module)
-        text = mutate_code(original, get_operator(candidate.operator)(), candidate.occurrence)
-        if text is None or not can_matter(original, text) or (candidate.module, text) in seen:
+
+def functions(scope: ast.Module | ast.ClassDef, prefix: str = "") -> Iterator[tuple[str, Function]]:
+    """Yield the functions and methods with their qualified names. A nested function is part of its parent."""
+    for node in scope.body:
+        if isinstance(node, Function):
+            yield prefix + node.name, node
+        elif isinstance(node, ast.ClassDef):
+            yield from functions(node, f"{prefix}{node.name}.")
+
+
+def statements(parent: ast.AST) -> Iterator[ast.stmt]:
+    """Yield the statements inside `parent` at any depth, without docstrings and `...`."""
+    for node in ast.iter_child_nodes(parent):
+        is_constant = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+        if isinstance(node, ast.stmt) and not is_constant:
+            yield node
+        if not isinstance(node, ast.expr):
+            yield from statements(node)
+
+
+def _changes(statement: ast.stmt) -> Iterator[tuple[ast.AST, ast.AST]]:
+    match statement:
+        case ast.Assert() | ast.Expr(value=ast.Call(func=ast.Name(id="assert_never"))):
+            return  # correct code behaves the same without these
+        case ast.If(test=test):
+            yield test, ast.Constant(False)
+            yield test, ast.Constant(True)
+        case ast.Assign(targets=[ast.Tuple() as targets], value=ast.Tuple()):
+            for index, target in enumerate(targets.elts):
+                if not isinstance(target, ast.Name):
+                    yield target, ast.Name(f"_unused{index}")
+        case ast.Assign(targets=[ast.Attribute() | ast.Subscript()]):
+            yield statement, ast.Pass()
+        case ast.Expr() | ast.AugAssign() | ast.Delete() | ast.Raise() | ast.Break() | ast.Continue():
+            yield statement, ast.Pass()
+    for expression in _expressions(statement):
+        for replacement in (*_omissions(expression), *_substitutions(expression)):
+            yield expression, replacement
+
+
+def _expressions(parent: ast.AST) -> Iterator[ast.expr]:
+    """Yield the expressions of one statement, without annotations, patterns and the parts of f-strings."""
+    annotations = [getattr(parent, field, None) for field in _TYPE_FIELDS]
+    for node in ast.iter_child_nodes(parent):
+        if isinstance(node, ast.stmt | ast.pattern | ast.JoinedStr) or node in annotations:
             continue
-        seen.add((candidate.module, text))
-        drawn.append(Mutant(candidate, text, *changed_lines(original, text)))
-    return drawn
+        if isinstance(node, ast.expr):
+            yield node
+        yield from _expressions(node)
 
 
-def can_matter(original: str, mutant: str) -> bool:
-    """Return whether the two sources differ in anything other than annotations and type aliases."""
-    return _without_types(original) != _without_types(mutant)
+def _omissions(node: ast.expr) -> Iterator[ast.expr]:
+    """Yield `node` without one of its operands, elements, keyword arguments or filters."""
+    match node:
+        case ast.BoolOp():
+            yield from _without_one(node, "values")
+        case ast.BinOp(op=ast.Add() | ast.BitOr() | ast.BitAnd() | ast.Mult()):
+            yield from (node.left, node.right)
+        case ast.BinOp(op=ast.Sub() | ast.Div() | ast.FloorDiv()):
+            yield node.left
+        case ast.IfExp():
+            yield from (node.body, node.orelse)
+        case ast.Call(func=ast.Name(id="min" | "max"), args=[_, _]):
+            yield from (argument for argument in node.args if not isinstance(argument, ast.Starred))
+        case ast.Call():
+            yield from _without_one(node, "keywords")
+        case ast.List(ctx=ast.Load()) | ast.Set() | ast.Tuple(ctx=ast.Load(), elts=[ast.Starred(), *_]):
+            yield from _without_one(node, "elts")
+        case ast.Compare(ops=[ast.In() | ast.NotIn()], comparators=[ast.Tuple() as choices]):
+            yield from (ast.Compare(node.left, node.ops, [fewer]) for fewer in _without_one(choices, "elts"))
+        case ast.ListComp() | ast.SetComp() | ast.DictComp() | ast.GeneratorExp() if node.generators[-1].ifs:
+            unfiltered = copy.deepcopy(node)
+            unfiltered.generators[-1].ifs = []
+            yield unfiltered
 
 
-def changed_lines(original: str, mutant: str) -> tuple[str, str]:
-    """Return the differing lines of `original` and of `mutant`, without indentation."""
-    before, after = original.splitlines(), mutant.splitlines()
-    while before and after and before[0] == after[0]:
-        del before[0], after[0]
-    while before and after and before[-1] == after[-1]:
-        del before[-1], after[-1]
-    return tuple(" ".join(line.strip() for line in lines) for lines in (before, after))
+def _substitutions(node: ast.expr) -> Iterator[ast.expr]:
+    match node:
+        case ast.Compare(ops=[operator]) if type(operator) in _OTHER_COMPARISON:
+            yield ast.Compare(node.left, [_OTHER_COMPARISON[type(operator)]()], node.comparators)
+        case ast.UnaryOp(op=ast.Not()):
+            yield node.operand
+        case ast.Constant(value=bool(value)):
+            yield ast.Constant(not value)
 
 
-class _StripTypes(ast.NodeTransformer):
-    """Removes the parts of a syntax tree that only matter to the type checker."""
-
-    def visit_arg(self, node: ast.arg) -> ast.arg:
-        node.annotation = None
-        return node
-
-    def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.FunctionDef:
-        node.returns = None
-        self.generic_visit(node)
-        return node
-
-    def visit_AnnAssign(self, node: ast.AnnAssign) -> ast.AST:
-        # Keep the name of a struct field. Only mypy checks its type.
-        node.annotation = ast.Constant(None)
-        self.generic_visit(node)
-        return node
-
-    def visit_Assign(self, node: ast.Assign) -> ast.AST | None:
-        return None if _is_alias(node.value) else self.generic_visit(node)
-
-    def visit_If(self, node: ast.If) -> ast.AST | None:
-        is_for_types = "TYPE_CHECKING" in ast.dump(node.test)  # this also matches the negated condition
-        return None if is_for_types else self.generic_visit(node)
-
-
-def _without_types(text: str) -> str:
-    try:
-        return ast.dump(_StripTypes().visit(ast.parse(text)))
-    except SyntaxError:
-        return text
-
-
-def _is_alias(value: ast.expr) -> bool:
-    """Return whether `value` is a union of type names, as in `Message = Ping | Ack`."""
-    if isinstance(value, ast.BinOp):
-        return _is_alias(value.left) and _is_alias(value.right)
-    return isinstance(value, ast.Name) and value.id[:1].isupper() and not value.id.isupper()
+def _without_one(node: ast.expr, field: str) -> Iterator[ast.expr]:
+    parts = getattr(node, field)
+    for dropped in parts:
+        shorter = copy.copy(node)
+        setattr(shorter, field, [part for part in parts if part is not dropped])
+        yield shorter
