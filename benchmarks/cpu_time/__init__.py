@@ -1,0 +1,1 @@
+"""The CPU time of everyday work, relative to an earlier commit."""
