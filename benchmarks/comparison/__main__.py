@@ -5,7 +5,7 @@
     python -m benchmarks.comparison --kept              # publish the stored results without measuring
     python -m benchmarks.comparison --only haproxy --agents 8    # an experiment, which publishes nothing
 
-This needs `serf`, `haproxy` and `iptables` on the PATH, and permission to create network namespaces.
+This needs `serf`, `haproxy`, `ip` and `iptables` on the PATH, and permission to create network namespaces.
 """
 
 import argparse
@@ -14,6 +14,8 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
+from functools import partial
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from types import FrameType
 
@@ -24,11 +26,12 @@ from benchmarks.comparison.namespace import isolating_command
 from benchmarks.comparison.picture import picture
 from benchmarks.comparison.plans import PLANS, Plan, select
 from benchmarks.comparison.results import ROOT, Origin, Results, TrialResult
+from benchmarks.comparison.scenarios import WAITING_SCENARIOS
 from benchmarks.comparison.trial import Trial
 from gossip.errors import ConfigError
 
-MINUTES = 13.0
-TRIAL_LIMIT = 300.0
+MINUTES = 30.0
+TRIAL_LIMIT = 360.0
 """Seconds for one program in one trial, so that a hung trial leaves time for the others."""
 MIN_AGENTS = 4
 """A suspicion needs other members to confirm it."""
@@ -40,7 +43,7 @@ class Run:
 
     def __init__(self, directory: Path, peer: Contender, minutes: float) -> None:
         """Raise `ConfigError` if this machine cannot run trials."""
-        for program in (peer.program, "haproxy", "iptables"):
+        for program in (peer.program, "haproxy", "ip", "iptables"):
             if shutil.which(program) is None:
                 raise ConfigError(f"{program} is not on the PATH ('make bench' provides Serf and HAProxy)")
         self._isolate = isolating_command()
@@ -53,36 +56,42 @@ class Run:
     def measure(self, plan: Plan) -> list[str]:
         """Run all trials of `plan`, and return the names of those that failed."""
         origin = Origin.here()
-        failed = []
-        for name, trial in plan.items():
-            result = TrialResult(name, origin, trial.agents)
-            try:
-                has_ours = self._collect(name, trial, OURS, result.ours)
-                has_peer = self._collect(name, trial, self._peer, result.peer)
-                result.is_complete = has_ours and has_peer
-            finally:
-                result.store(self._directory)
-            if not result.is_complete:
-                failed.append(name)
-        return failed
+        waiting = [name for name, trial in plan.items() if trial.scenario in WAITING_SCENARIOS]
+        finished = {name: self._compare(name, plan[name], origin) for name in plan if name not in waiting}
+        # The threads are daemons, so Ctrl-C does not wait for the trials.
+        with ThreadPool(len(WAITING_SCENARIOS)) as pool:
+            outcomes = pool.map(lambda name: self._compare(name, plan[name], origin), waiting, chunksize=1)
+        finished.update(zip(waiting, outcomes, strict=True))
+        return [name for name in plan if not finished[name]]
+
+    def _compare(self, name: str, trial: Trial, origin: Origin) -> bool:
+        """Run one trial with both programs, store the result, and return whether the trial finished."""
+        result = TrialResult(name, origin, trial.agents)
+        try:
+            has_ours = self._collect(name, trial, OURS, result.ours)
+            has_peer = self._collect(name, trial, self._peer, result.peer)
+            result.is_complete = has_ours and has_peer
+        finally:
+            result.store(self._directory)
+        return result.is_complete
 
     def _collect(
         self, name: str, trial: Trial, contender: Contender, samples: dict[str, list[float]]
     ) -> bool:
         """Add the samples of one program to `samples`, and return whether its trial finished."""
         began = time.monotonic()
-        print(f"{name}, {Path(contender.program).name}: ", end="", flush=True)
+        report = partial(print, f"{name}, {Path(contender.program).name}:", flush=True)
         limit = min(TRIAL_LIMIT, self._deadline - began)
         if limit <= 0:
-            print("no time left")
+            report("no time left")
             return False
         try:
             for figure, value in trial.run(contender, self._isolate, limit):
                 samples.setdefault(figure, []).append(value)
         except TrialFailedError as error:
-            print(error)
+            report(error)
             return False
-        print(f"took {time.monotonic() - began:.0f} s")
+        report(f"took {time.monotonic() - began:.0f} s")
         return True
 
 

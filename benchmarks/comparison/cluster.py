@@ -1,4 +1,4 @@
-"""A cluster of agent processes, each with its own loopback address."""
+"""A cluster of agent processes, each with its own address."""
 
 import subprocess
 import threading
@@ -11,12 +11,12 @@ from typing import Self
 from benchmarks.comparison.agent_log import AgentLog
 from benchmarks.comparison.contender import Contender, environment
 from benchmarks.comparison.figures import NEVER
+from benchmarks.comparison.network import Loopback
 from gossip.errors import GossipError
 from gossip.ipc.client import AgentUnreachableError, Client
 from gossip.ipc.fields import text
 
-BLOCK = "127.9"
-SEED = f"{BLOCK}.1.1"
+SEED = f"{Loopback.block}.1.1"
 """The address of the first agent."""
 MAX_AGENTS = 1000
 HOSTS_PER_BLOCK = 250
@@ -109,6 +109,7 @@ class Cluster:
         self.contender = contender
         self.size = size
         self.agents: list[Agent] = []
+        self.network = Loopback()
         self.seed = SEED
         """The address that agents join."""
         self.options: Sequence[str] = ()
@@ -144,9 +145,11 @@ class Cluster:
         """Add an agent with a new name and address. It joins `seed`, or stays alone if that is None."""
         block, number = divmod(self._launched, HOSTS_PER_BLOCK)
         self._launched += 1
-        name, host = f"n{self._launched}", f"{BLOCK}.{block + 1}.{number + 1}"
+        name, host = f"n{self._launched}", f"{self.network.block}.{block + 1}.{number + 1}"
         joining = (f"-retry-join={seed}", f"-retry-interval={RETRY_INTERVAL}") if seed else ()
-        agent = Agent(self.contender, name, host, self.contender.agent(name, host, *joining, *self.options))
+        self.network.add(host)
+        command = self.contender.agent(name, host, *joining, *self.options)
+        agent = Agent(self.contender, name, host, self.network.command_on(host, command))
         self.agents.append(agent)
         return agent
 

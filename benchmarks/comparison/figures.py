@@ -43,14 +43,27 @@ class Figure:
 HAPROXY = {
     "join_swap": Figure("join", WHOLE_MILLISECONDS),
     "leave_swap": Figure("graceful leave", WHOLE_MILLISECONDS),
-    "crash_swap": Figure("crash", SECONDS),
+    "crash_swap": Figure("killed process", SECONDS),
     "failed_requests": Figure("failed requests in all these changes", COUNT, is_total=True),
     "reloads": Figure("changes that reloaded HAProxy", COUNT, is_total=True),
+    "vanish_swap": Figure("vanished host", SECONDS),
+    "vanish_failed_requests": Figure("failed requests while hosts vanish", COUNT, is_total=True),
+}
+FAULTS = {
+    "return_5": Figure("in rotation after an outage of 5 s", SECONDS),
+    "return_20": Figure("in rotation after an outage of 20 s", SECONDS),
+    "return_120": Figure("in rotation after an outage of 120 s", SECONDS),
+    "listed": Figure("listed as alive after an outage of 5 s", SECONDS),
+    "marked_failed": Figure("outages of 5 s that marked the member as failed", COUNT, is_total=True),
+    "removed_partition": Figure("healthy servers removed: load balancer cut off", COUNT, is_total=True),
+    "removed_one_way": Figure("healthy servers removed: two agents cannot send", COUNT, is_total=True),
+    "removed_loss": Figure("healthy servers removed: 30% loss", COUNT, is_total=True),
 }
 MEMBERS = {
     "event_1": Figure("user event, 1 per second", WHOLE_MILLISECONDS),
     "event_3": Figure("user event, 3 per second", WHOLE_MILLISECONDS),
     "event_10": Figure("user event, 10 per second", WHOLE_MILLISECONDS),
+    "event_large": Figure("user event, 10 per second", WHOLE_MILLISECONDS),
     "event_loss": Figure("user event, 10 per second, 5% loss", WHOLE_MILLISECONDS),
     "tags_1": Figure("tag change, 1 per second", WHOLE_MILLISECONDS),
     "tags_3": Figure("tag change, 3 per second", WHOLE_MILLISECONDS),
@@ -58,7 +71,8 @@ MEMBERS = {
     "tags_loss": Figure("tag change, 10 per second, 5% loss", WHOLE_MILLISECONDS),
     "join": Figure("join", WHOLE_MILLISECONDS),
     "leave": Figure("graceful leave", WHOLE_MILLISECONDS),
-    "crash": Figure("crash", SECONDS),
+    "crash": Figure("killed process", SECONDS),
+    "vanish": Figure("vanished host", SECONDS),
 }
 COST = {
     "rest_cpu": Figure("CPU per second at rest", MILLISECONDS),
@@ -76,7 +90,8 @@ START = {
 TABLES = {
     "Until HAProxy runs the swapped file": HAPROXY,
     "Until the last member knows": MEMBERS,
+    "Network faults": FAULTS,
     "Cost of one agent": COST,
     "Start": START,
 }
-FIGURES = {**HAPROXY, **MEMBERS, **COST, **START}
+FIGURES = {**HAPROXY, **MEMBERS, **FAULTS, **COST, **START}

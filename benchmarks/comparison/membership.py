@@ -9,7 +9,8 @@ from benchmarks.balancer.load import Request, open_loop
 from benchmarks.comparison.cluster import STARTS_PER_SECOND, Agent
 from benchmarks.comparison.contender import ALIVE, FAILED, LEFT
 from benchmarks.comparison.figures import Measurements
-from benchmarks.comparison.site import BALANCER, PROXY_PORT, Site
+from benchmarks.comparison.network import unplug
+from benchmarks.comparison.site import PROXY_PORT, Site
 
 PAUSE = (1.0, 1.2)
 """The range of the random delay before a join or a leave, in seconds.
@@ -34,7 +35,7 @@ def populate(site: Site) -> None:
 
 def under_load(site: Site, changes: Iterable[Callable[[Site], Measurements]]) -> Measurements:
     """Perform `changes` one by one while clients send requests, and count failed requests and reloads."""
-    with open_loop((BALANCER, PROXY_PORT), REQUESTS_PER_SECOND, REQUESTS) as load:
+    with open_loop((site.address, PROXY_PORT), REQUESTS_PER_SECOND, REQUESTS) as load:
         counted = 0
         for change in changes:
             worker = site.worker_pid()
@@ -47,14 +48,14 @@ def under_load(site: Site, changes: Iterable[Callable[[Site], Measurements]]) ->
 
 
 def join(site: Site) -> Measurements:
-    """Make an agent join. The agent and its web server are already running."""
+    """Make an agent join through another web host. The agent and its web server are already running."""
     due = time.monotonic() + random.uniform(*PAUSE)
     agent = site.cluster.launch(None)
     site.start_web_server(agent.host)
     with agent.connect() as client, ThreadPoolExecutor(1) as thread:
         time.sleep(max(0.0, due - time.monotonic()))
         began = time.monotonic()
-        joining = thread.submit(client.join, [site.cluster.seed])
+        joining = thread.submit(client.join, [site.cluster.agents[0].host])
         yield from _times(site, "join", agent, ALIVE, began)
         joining.result()
 
@@ -83,6 +84,17 @@ def crash(site: Site) -> Measurements:
     agent.end()
     site.kill_web_server(agent.host)
     yield from _times(site, "crash", agent, FAILED, began)
+
+
+def vanish(site: Site) -> Measurements:
+    """Cut the power of the oldest host. Its address then refuses nothing."""
+    agent = site.cluster.agents.pop(0)
+    time.sleep(random.uniform(*PAUSE))
+    began = time.monotonic()
+    unplug(agent.host)
+    agent.end()
+    site.kill_web_server(agent.host)
+    yield from _times(site, "vanish", agent, FAILED, began)
 
 
 def _times(site: Site, figure: str, member: Agent, state: str, began: float) -> Measurements:

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Mapping
 
+from benchmarks.comparison.scenarios import OUTAGE_SECONDS
 from benchmarks.comparison.trial import Trial
 from gossip.errors import ConfigError
 
@@ -13,6 +14,12 @@ PLANS: dict[str, Plan] = {
         "alone": ALONE,
         "broadcasts": Trial("broadcasts", 32),
         "haproxy": Trial("haproxy", 32),
+        "large": Trial("large", 128),
+        "power-loss": Trial("power_loss", 32),
+        **{f"outage-{seconds}": Trial(f"outage_{seconds}", 32) for seconds in OUTAGE_SECONDS},
+        "partition": Trial("partition", 8),
+        "one-way": Trial("one_way", 8),
+        "loss": Trial("loss", 8),
         **{f"crowd-{number}": Trial("crowd", 200) for number in (1, 2, 3)},
     },
     "bench-guard": {"alone": ALONE, "guard": Trial("guard", 8)},

@@ -1,17 +1,25 @@
 """What each kind of trial does. A scenario gets a cluster without agents, and an empty directory."""
 
+import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from benchmarks.comparison import costs
 from benchmarks.comparison.broadcasts import busy, events, lose_datagrams, tags
 from benchmarks.comparison.cluster import STARTS_PER_SECOND, Cluster
 from benchmarks.comparison.figures import Measurements
-from benchmarks.comparison.membership import crash, join, leave, populate, under_load
+from benchmarks.comparison.membership import crash, join, leave, populate, under_load, vanish
+from benchmarks.comparison.network import Bridge
+from benchmarks.comparison.outages import count_removals, drop, outages
 from benchmarks.comparison.site import Site
 
 SAMPLES = 10
 GUARD_SAMPLES = 3
 CROWD_TIMEOUT = 120.0
+LARGE_CALM = 15.0
+"""Seconds for the machine to become idle after more than 100 agents have started."""
+OUTAGE_SECONDS = (5, 20, 120)
 
 
 def alone(cluster: Cluster, _: Path) -> Measurements:
@@ -41,9 +49,62 @@ def haproxy(cluster: Cluster, directory: Path) -> Measurements:
     """Let the servers behind HAProxy leave and crash. A new server replaces each of them."""
     site = Site(cluster, directory)
     populate(site)
-    # If most members have failed recently, gossip-lb assumes that it is cut off, and keeps their servers.
-    rounds = min(SAMPLES, cluster.size // 2)
-    yield from under_load(site, [leave, join, crash, join] * rounds)
+    yield from under_load(site, [leave, join, crash, join] * SAMPLES)
+
+
+def large(cluster: Cluster, _: Path) -> Measurements:
+    """Measure user events in a large, busy cluster."""
+    cluster.start(STARTS_PER_SECOND)
+    cluster.converge()
+    time.sleep(LARGE_CALM)
+    yield from events(cluster, "event_large", rate=10, seconds=6)
+
+
+def power_loss(cluster: Cluster, directory: Path) -> Measurements:
+    """Let hosts vanish. A new host replaces each of them."""
+    for figure, value in under_load(_bridged_site(cluster, directory), [vanish, join] * SAMPLES):
+        if figure == "failed_requests":
+            yield "vanish_failed_requests", value
+        elif figure.startswith("vanish"):
+            yield figure, value
+
+
+def outage(seconds: int, cluster: Cluster, directory: Path) -> Measurements:
+    """Unplug up to a third of the hosts for `seconds`."""
+    yield from outages(_bridged_site(cluster, directory), seconds, min(SAMPLES, cluster.size // 3))
+
+
+def partition(cluster: Cluster, directory: Path) -> Measurements:
+    """Cut the load balancer off from all hosts."""
+    site = _bridged_site(cluster, directory)
+    drop(site, [site.address], "INPUT -i switch")
+    drop(site, [agent.host for agent in cluster.agents], f"INPUT -s {site.address}")
+    yield "removed_partition", count_removals(site)
+
+
+def one_way(cluster: Cluster, directory: Path) -> Measurements:
+    """Let a quarter of the agents receive gossip, but send none."""
+    site = _bridged_site(cluster, directory)
+    hosts = [agent.host for agent in cluster.agents[: cluster.size // 4]]
+    for protocol in ("udp", "tcp"):
+        drop(site, hosts, f"OUTPUT -p {protocol} -m multiport --ports 7946")
+    yield "removed_one_way", count_removals(site)
+
+
+def loss(cluster: Cluster, directory: Path) -> Measurements:
+    """Lose 30% of all packets between hosts, including those of the health checks."""
+    site = _bridged_site(cluster, directory)
+    hosts = [site.address, *(agent.host for agent in cluster.agents)]
+    drop(site, hosts, "INPUT ! -i lo -m statistic --mode random --probability 0.3")
+    yield "removed_loss", count_removals(site)
+
+
+def _bridged_site(cluster: Cluster, directory: Path) -> Site:
+    cluster.network = Bridge()
+    site = Site(cluster, directory)
+    populate(site)
+    time.sleep(LARGE_CALM)  # other trials have started at the same time
+    return site
 
 
 def crowd(cluster: Cluster, directory: Path) -> Measurements:
@@ -63,4 +124,13 @@ def guard(cluster: Cluster, directory: Path) -> Measurements:
     yield from busy(cluster, seconds=3)
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (alone, broadcasts, haproxy, crowd, guard)}
+Scenario = Callable[[Cluster, Path], Measurements]
+WAITING_SCENARIOS: dict[str, Scenario] = {
+    **{scenario.__name__: scenario for scenario in (power_loss, partition, one_way, loss)},
+    **{f"outage_{seconds}": partial(outage, seconds) for seconds in OUTAGE_SECONDS},
+}
+"""These scenarios mostly wait for timeouts, so their trials run side by side."""
+SCENARIOS: dict[str, Scenario] = {
+    **{scenario.__name__: scenario for scenario in (alone, broadcasts, haproxy, large, crowd, guard)},
+    **WAITING_SCENARIOS,
+}

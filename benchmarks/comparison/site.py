@@ -12,19 +12,20 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from benchmarks.comparison.cluster import BLOCK, POLL_INTERVAL, START_LIMIT, Agent, Cluster, TrialFailedError
+from benchmarks.comparison.cluster import POLL_INTERVAL, START_LIMIT, Agent, Cluster, TrialFailedError
 from benchmarks.comparison.figures import NEVER
 from lb.haproxy.api.blocking_socket import send_command
 from tests.support.waiting import accepts_connections
 
-BALANCER = f"{BLOCK}.0.1"
 PROXY_PORT, SERVER_PORT = 8080, 8000
 HANDLER = Path(__file__).with_name("serf_handler.sh")
 SWAP_POLL_INTERVAL = 0.003
 """Seconds between two reads of haproxy.cfg. This is the resolution of the time of a swap."""
-SWAP_TIMEOUT = 30.0
+SWAP_TIMEOUT = 45.0
 RUNNING = "2"
 """The ``srv_op_state`` of a server that is UP."""
+READY = "0"
+"""The ``srv_admin_state`` of a server that is not drained."""
 WEB_SERVER = """\
 global
     nbthread 1
@@ -46,10 +47,10 @@ class Site:
         self.cluster = cluster
         self._directory = directory
         self._web_servers: dict[str, subprocess.Popen[bytes]] = {}
-        cluster.seed = BALANCER
+        self.address = cluster.seed = cluster.network.balancer
         cluster.options = (f"-tag=svc.web={SERVER_PORT}",)
         command = self._serf_command() if cluster.contender.is_serf else self._gossip_lb_command()
-        self._balancer = Agent(cluster.contender, "lb", BALANCER, command)
+        self._balancer = Agent(cluster.contender, "lb", self.address, command)
         self._balancer.connect().close()
         self._require(self.worker_pid, "HAProxy did not start")
 
@@ -57,7 +58,7 @@ class Site:
         """Start a process that serves HTTP at the address `host`."""
         config = self._directory / f"web-{host}.cfg"
         config.write_text(WEB_SERVER.format(host=host, port=SERVER_PORT))
-        command = ["haproxy", "-q", "-db", "-f", str(config)]
+        command = self.cluster.network.command_on(host, ["haproxy", "-q", "-db", "-f", str(config)])
         self._web_servers[host] = subprocess.Popen(command, stdout=subprocess.DEVNULL)
         self._require(lambda: accepts_connections(host, SERVER_PORT), f"no web server started at {host}")
 
@@ -86,18 +87,33 @@ class Site:
         """Wait like `swapped_at`, but fail the trial at a timeout."""
         self._require(self._is_swapped, "HAProxy did not get the cluster's servers")
 
+    def in_rotation_at(self, host: str, limit: float) -> float:
+        """Wait until HAProxy sends requests to `host`. Return the time, or `NEVER`."""
+
+        def is_in_rotation() -> bool:
+            server = self._servers().get(host, {})
+            return server.get("srv_op_state") == RUNNING and server["srv_admin_state"] == READY
+
+        return self._time_of(is_in_rotation, limit, POLL_INTERVAL)
+
+    def written_hosts(self) -> set[str]:
+        """Return the addresses of the servers in haproxy.cfg."""
+        return set(_SERVER_LINE.findall((self._directory / "haproxy.cfg").read_text()))
+
     def _is_written(self) -> bool:
-        hosts = _SERVER_LINE.findall((self._directory / "haproxy.cfg").read_text())
-        return set(hosts) == {agent.host for agent in self.cluster.agents}
+        return self.written_hosts() == {agent.host for agent in self.cluster.agents}
 
     def _is_swapped(self) -> bool:
         if not self._is_written():
             return False
+        states = {host: server["srv_op_state"] for host, server in self._servers().items()}
+        return states == {agent.host: RUNNING for agent in self.cluster.agents}
+
+    def _servers(self) -> dict[str, dict[str, str]]:
         _version, head, *lines = self._send("show servers state").strip().splitlines()
         columns = head.removeprefix("#").split()
         servers = [dict(zip(columns, line.split(), strict=False)) for line in lines]
-        states = {server["srv_addr"]: server["srv_op_state"] for server in servers}
-        return states == {agent.host: RUNNING for agent in self.cluster.agents}
+        return {server["srv_addr"]: server for server in servers}
 
     def _send(self, command: str) -> str:
         response = send_command(self._directory / "admin.sock", command, SWAP_TIMEOUT)
@@ -121,16 +137,22 @@ class Site:
         return NEVER
 
     def _serf_command(self) -> list[str]:
-        arguments = (HANDLER, self._directory, f"{BALANCER}:7373", f"{BALANCER}:{PROXY_PORT}", SERVER_PORT)
+        arguments = (
+            HANDLER,
+            self._directory,
+            f"{self.address}:7373",
+            f"{self.address}:{PROXY_PORT}",
+            SERVER_PORT,
+        )
         handler = f"member-join,member-leave,member-failed,member-update={shlex.join(map(str, arguments))}"
-        return self.cluster.contender.agent("lb", BALANCER, f"-event-handler={handler}")
+        return self.cluster.contender.agent("lb", self.address, f"-event-handler={handler}")
 
     def _gossip_lb_command(self) -> list[str]:
         flags = {
             "node": "lb",
-            "bind": BALANCER,
-            "rpc-addr": f"{BALANCER}:7373",
-            "listen": f"{BALANCER}:{PROXY_PORT}",
+            "bind": self.address,
+            "rpc-addr": f"{self.address}:7373",
+            "listen": f"{self.address}:{PROXY_PORT}",
             "config-path": self._directory / "haproxy.cfg",
             "master-socket": self._directory / "master.sock",
             "admin-socket": self._directory / "admin.sock",
