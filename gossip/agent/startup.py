@@ -139,6 +139,7 @@ def serf_config(config: AgentConfig, packet_overhead: int) -> SerfConfig:
         tombstone_timeout=config.tombstone_timeout,
         disable_coordinates=config.disable_coordinates,
         user_event_size_limit=config.user_event_size_limit,
+        skip_old_events=not config.replay_on_join,
         query_size_limit=config.query_size_limit,
         query_response_size_limit=config.query_response_size_limit,
     )

@@ -31,10 +31,12 @@ from gossip.serf.local_state import LocalState
 from gossip.serf.lost_members import LostMember, LostMembers
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
+from gossip.serf.old_events import OldEvents
 from gossip.serf.open_queries import OpenQueries, OpenQuery, QueryEnds
 from gossip.serf.ping_delegate import CoordinatePings
 from gossip.serf.queries import IncomingQuery, Queries
 from gossip.serf.query_exchange import QueryExchange
+from gossip.serf.recent_failures import ReturnPingsDue
 from gossip.serf.recent_intents import Heard, RecentIntents
 from gossip.serf.rejoin import AgainDue, Rejoin, RejoinDue
 from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
@@ -57,6 +59,7 @@ from gossip.swim.pings import Pings
 from gossip.swim.probe import Probe
 from gossip.swim.reclaim import Claim, ReclaimDue, Reclaims
 from gossip.swim.relay import Relay, Relays
+from gossip.swim.return_pings import ReturnPings
 from gossip.swim.round_trips import RoundTrips
 from gossip.swim.state import SuspicionEnds, View
 from gossip.swim.suspicion import Suspicion
@@ -72,7 +75,7 @@ from gossip.wire.serf_messages import JoinIntent, LeaveIntent, PastEvent, UserEv
 PARTS: tuple[type, ...] = (
     Answers, AntiEntropy, Attempt, Broadcast, BroadcastQueue, Broadcasts, Claim, CoordinateClient,
     CoordinatePings, Deadlines, DirectSends, FailureDetector, FastGossip, GossipTicker, GracefulLeave,
-    Intents, Join,
+    Intents, Join, OldEvents, ReturnPings,
     LamportClock, LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery,
     PathCheck, PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes,
     Reclaims, Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember,
@@ -83,7 +86,7 @@ PARTS: tuple[type, ...] = (
 TIMERS: tuple[type[Timer], ...] = (
     AgainDue, GossipDue, JoinDue, LeaveRecheck, LeaveStageLate, LookAgain, PathCheckLate, PingLate, ProbeDue,
     PruneDue, PushPullDue, PushPullStagger, QueryEnds, QueueCheckDue, ReapDue, ReclaimDue, RejoinDue,
-    RelayLate, StrangerDue, SuspicionEnds, VerdictDue,
+    RelayLate, ReturnPingsDue, StrangerDue, SuspicionEnds, VerdictDue,
 )  # fmt: skip
 """The timer types that a node uses."""
 
@@ -99,9 +102,19 @@ VALUES: tuple[type[Struct], ...] = (
 ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus)
 
 OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
-    "SwimConfig": {"fast_gossip_rate": 0, "direct_rate": 0},
+    "SwimConfig": {
+        "fast_gossip_rate": 0,
+        "direct_rate": 0,
+        "max_recipients": 64,
+        "return_pings": 0,
+        "alternate_queues": False,
+    },
+    "SerfConfig": {"skip_old_events": False},
+    "AntiEntropy": {"old_events": None},
+    "DirectSends": {"_max_recipients": 64},
+    "Piggyback": {"_alternates": False, "_is_upper_turn": False},
     "SerfNode": {"_direct": None},
-    "SwimNode": {"_fast_gossip": None},
+    "SwimNode": {"_fast_gossip": None, "_return_pings": None},
 }
 """Fields that a state omits while they have this value, which gives the behaviour of versions without them.
 

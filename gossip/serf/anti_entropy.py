@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from gossip.serf.events import UserEvents
     from gossip.serf.intents import Intents
     from gossip.serf.lamport import LamportClock
+    from gossip.serf.old_events import OldEvents
     from gossip.serf.queries import Queries
     from gossip.serf.rejoin import Rejoin
     from gossip.serf.roster import Roster
@@ -68,7 +69,17 @@ def leaving_members(state: SerfPushPull, rows: Iterable[NodeState]) -> frozenset
 class AntiEntropy:
     """Merges push/pull state into one node's roster, user events and Lamport clocks."""
 
-    __slots__ = ("_emit", "_events", "_intents", "_me", "_queries", "_rejoin", "_roster", "_swim")
+    __slots__ = (
+        "_emit",
+        "_events",
+        "_intents",
+        "_me",
+        "_queries",
+        "_rejoin",
+        "_roster",
+        "_swim",
+        "old_events",
+    )
 
     def __init__(
         self,
@@ -88,6 +99,7 @@ class AntiEntropy:
         self._queries = queries
         self._rejoin = rejoin
         self._emit = emit
+        self.old_events: OldEvents | None = None  # None if old events are skipped only in a join
 
     def merge(self, remote: PushPull, *, initiated: bool, replay: bool, peer: str, now: float) -> None:
         """Merge a push/pull; see `SerfNode.merge_remote_state`."""
@@ -97,10 +109,15 @@ class AntiEntropy:
         if initiated:
             self._swim.last_heard = now
             self._rejoin.heard(remote.nodes, now)
+        ignore_old = joining and not replay
+        if self.old_events is not None and self._roster.has_had_company:
+            ignore_old |= self.old_events.precede(
+                remote.nodes, state, has_seen_event=len(self._events.recent) > 0
+            )
         left: tuple[str, ...] = ()
         if state is not None:
             leaving = leaving_members(state, remote.nodes)
-            self._merge_state(state, leaving, joining=joining, ignore_old=joining and not replay, now=now)
+            self._merge_state(state, leaving, joining=joining, ignore_old=ignore_old, now=now)
             left = tuple(name for name in state.left_members if name not in leaving)
         self._emit(PushPullReceived(remote.nodes, left, initiated))
 

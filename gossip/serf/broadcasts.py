@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from gossip.serf.effects import QueueDeep
 from gossip.swim.config import retransmit_limit, transmissions
-from gossip.swim.dissemination import COMPOUND_ENTRY_BYTES, BroadcastQueue
+from gossip.swim.dissemination import BroadcastQueue, packed_size
 from gossip.swim.piggyback import longest_broadcast
 from gossip.swim.timers import Timer
 from gossip.wire.messages import USER
@@ -112,7 +112,7 @@ class Broadcasts:
         for queue in self.queues:
             if len(queue) and len(taken) < room:
                 parts = queue.take(budget, limit, room - len(taken), known)
-                budget -= sum(map(len, parts)) + COMPOUND_ENTRY_BYTES * len(parts)
+                budget -= packed_size(parts)
                 taken += parts
         return taken
 

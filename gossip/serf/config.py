@@ -31,4 +31,6 @@ class SerfConfig(Struct, frozen=True, kw_only=True):
     queue_depth_warning: int = 128  # a queue with at least this many broadcasts is reported
     queue_check_interval: float = 30.0  # time between checks of the queue depths
     disable_coordinates: bool = False  # if true, do not compute or send network coordinates
+    # Without saved state, never deliver user events from before this run (see `gossip.serf.old_events`).
+    skip_old_events: bool = False
     max_recent_intents: int = 4096  # intents buffered for members that are not known yet

@@ -4,8 +4,8 @@ In a busy cluster, such as during a rollout, gossip waits for ticks of 200 ms (s
 The author of a change therefore also sends it directly, which costs one datagram per recipient. The rule is:
 
 1. A node sends only its own news. It never forwards a message directly, so peers cannot amplify traffic.
-2. One message goes to at most `MAX_RECIPIENTS` live members, load balancers first.
-3. Each datagram takes a token from a bucket. The last `MAX_RECIPIENTS` tokens are kept for load balancers.
+2. One message goes to at most `max_recipients` live members, load balancers first.
+3. Each datagram takes a token from a bucket. The last tokens are kept for load balancers.
 
 User events, tag changes and leaves concern all members. A join goes only to the load balancers, because many
 members often start together on busy machines. A query goes only to the load balancers that it selects,
@@ -20,8 +20,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from gossip.serf.members import MemberStatus
-from gossip.serf.tags import BALANCER_ROLE, DRAIN_VERSION, ROLE
-from gossip.swim.config import MAX_RECIPIENTS
+from gossip.serf.tags import DRAIN_VERSION, is_balancer
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -29,30 +28,35 @@ if TYPE_CHECKING:
     from gossip.serf.members import SerfMember
     from gossip.serf.queries import QueryRequest
     from gossip.serf.roster import Roster
+    from gossip.swim.config import SwimConfig
     from gossip.swim.member_table import MemberTable
+
+RESERVE_PER_BALANCER = 32
+"""The tokens that other members cannot use, for each load balancer."""
 
 
 class DirectSends:
     """Chooses the recipients of this node's own news, and charges the token bucket for them.
 
-    The bucket refills with `rate` tokens per second, and holds the tokens of one second.
+    The bucket refills with `direct_rate` tokens per second, and holds the tokens of one second.
     """
 
-    __slots__ = ("_rate", "_roster", "_table", "_tokens", "_tokens_at")
+    __slots__ = ("_max_recipients", "_rate", "_roster", "_table", "_tokens", "_tokens_at")
 
-    def __init__(self, rate: int, table: MemberTable, roster: Roster, now: float) -> None:
-        self._rate = rate
+    def __init__(self, config: SwimConfig, table: MemberTable, roster: Roster, now: float) -> None:
+        self._rate = config.direct_rate
+        self._max_recipients = config.max_recipients
         self._table = table
         self._roster = roster
-        self._tokens = float(rate)
+        self._tokens = float(self._rate)
         self._tokens_at = now
 
     def take_members(self, now: float) -> list[str]:
         """Return the recipients of news that concerns all members."""
         balancers = self.take_balancers(now)
-        peers = (peer.name for peer in self._table.live_peers(MAX_RECIPIENTS))
-        others = [name for name in peers if name not in balancers][: MAX_RECIPIENTS - len(balancers)]
-        return balancers + self._take(others, now, reserve=MAX_RECIPIENTS)
+        peers = (peer.name for peer in self._table.live_peers(self._max_recipients))
+        others = [name for name in peers if name not in balancers][: self._max_recipients - len(balancers)]
+        return balancers + self._take(others, now, reserve=RESERVE_PER_BALANCER * len(balancers))
 
     def take_balancers(self, now: float) -> list[str]:
         """Return the recipients of news that is urgent only for the load balancers."""
@@ -77,7 +81,7 @@ class DirectSends:
         return [
             member.name
             for member in members
-            if (DRAIN_VERSION in member.tags or member.tags.get(ROLE) == BALANCER_ROLE)
+            if is_balancer(member.tags)
             and member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
             and member.name != self._table.me.name
-        ][:MAX_RECIPIENTS]
+        ][: self._max_recipients]

@@ -38,16 +38,17 @@ from gossip.serf.leave import (
 )
 from gossip.serf.local_state import LocalState, OwnState
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.old_events import OldEvents
 from gossip.serf.open_queries import QueryEnds
 from gossip.serf.ping_delegate import CoordinatePings
 from gossip.serf.queries import IncomingQuery, Queries, QueryRequest
 from gossip.serf.query_exchange import QueryExchange
+from gossip.serf.recent_failures import ReturnPingsDue
 from gossip.serf.rejoin import AgainDue, Rejoin, RejoinDue
 from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
 from gossip.serf.saved_state import FIRST_START, SavedState
 from gossip.serf.seeds import Seeds
 from gossip.serf.tags import decode_tags, encode_tags
-from gossip.swim.config import MAX_RECIPIENTS
 from gossip.swim.context import Runtime
 from gossip.swim.node import SwimNode
 from gossip.wire.codec import encode
@@ -118,10 +119,12 @@ class SerfNode:
         self._anti_entropy = AntiEntropy(
             swim, roster, self._intents, self._events, self._seen_queries, self._rejoin, emit
         )
+        if config.skip_old_events and saved == FIRST_START:
+            self._anti_entropy.old_events = OldEvents(alive)
         self._messages = UserMessages(self._intents, self._events, self._queries, self._broadcasts)
         self._direct: DirectSends | None = None
         if config.swim.fast_gossip_rate and config.swim.direct_rate:
-            self._direct = DirectSends(config.swim.direct_rate, swim.table, roster, now)
+            self._direct = DirectSends(config.swim, swim.table, roster, now)
         self._roster.joined(alive, now)
         self._rejoin.look_for(saved, now)
 
@@ -224,6 +227,8 @@ class SerfNode:
                     self._recheck_leave(name, now)
                 case RejoinDue():
                     self._rejoin.round(now)
+                case ReturnPingsDue():
+                    self._rejoin.ping_failed(self._swim, now)
                 case AgainDue():
                     self._rejoin.follow_up()
                 case JoinDue():
@@ -256,7 +261,10 @@ class SerfNode:
         Raises:
             LocalProtocolError: too many joins are in progress; nothing changed.
         """
-        return self._join.begin(seeds, replay=replay)
+        attempt = self._join.begin(seeds, replay=replay)
+        if replay:
+            self._anti_entropy.old_events = None
+        return attempt
 
     def keep_joining(
         self,
@@ -317,10 +325,11 @@ class SerfNode:
         The node remains a full member until `finish_leave`, so the driver can drain traffic in between.
         """
         if self._leave.stage is LeaveStage.IN:
-            peers = [peer.name for peer in self._swim.table.live_peers(MAX_RECIPIENTS + 1)]
+            limit = self.config.swim.max_recipients
+            peers = [peer.name for peer in self._swim.table.live_peers(limit + 1)]
             recipients = self._take_recipients(now)
             # Version 0.2.0 had fast gossip without a `direct_rate`. Its recordings must replay exactly.
-            if self._direct is None and self.config.swim.fast_gossip_rate and len(peers) <= MAX_RECIPIENTS:
+            if self._direct is None and self.config.swim.fast_gossip_rate and len(peers) <= limit:
                 recipients = peers
             self._leave.begin(now, has_company=bool(peers), is_direct=set(peers) <= set(recipients))
             self.send_status(recipients)

@@ -31,6 +31,8 @@ from gossip.serf.queries import (
     QueryRequest,
 )
 from gossip.serf.tags import decode_tags
+from gossip.swim.piggyback import longest_broadcast
+from gossip.wire.messages import USER
 from gossip.wire.query_codec import encode_conflict_response
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import Query, QueryResponse
@@ -109,6 +111,12 @@ class QueryExchange:
         limit = self._config.query_size_limit
         if len(encoded) > limit:
             raise LocalProtocolError(f"query exceeds limit of {limit} bytes")
+        room = longest_broadcast(self._config.swim) - len(USER)
+        if len(encoded) > room:
+            raise LocalProtocolError(
+                f"query of {len(encoded)} bytes does not fit into a datagram, which holds {room}: "
+                "send a shorter payload or fewer filters"
+            )
         self.begin_input()
         try:
             self._matches_filters(query)

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from gossip.serf.lost_members import MAX_LOST, LostMember
 from gossip.serf.members import MemberStatus
+from gossip.serf.recent_failures import RETURN_PINGS, ping_recent_failures
 from gossip.swim.effects import OpenPushPull
 from gossip.swim.timers import Timer
 from gossip.wire.address import unpack_address
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from gossip.serf.saved_state import SavedState
     from gossip.serf.seeds import Seeds
     from gossip.swim.context import Runtime
+    from gossip.swim.node import SwimNode
     from gossip.wire.messages import NodeState
 
 T = TypeVar("T")
@@ -157,6 +159,15 @@ class Rejoin:
         self._repeats = 0
         self._seeds.member_gone(now)
         self.begin(now)
+        swim, deadlines = self._config.swim, self._runtime.deadlines
+        if swim.return_pings and RETURN_PINGS not in deadlines:
+            # All members learn of a failure together. The random phase spreads their pings over the interval.
+            deadlines.set(RETURN_PINGS, now + self._runtime.rng.random() * swim.probe_interval)
+
+    def ping_failed(self, swim: SwimNode, now: float) -> None:
+        """Ping the members that have failed recently, unless this node is leaving."""
+        if not self._join.is_over:
+            ping_recent_failures(swim, self._roster, self._runtime, now)
 
     def heard(self, rows: Sequence[NodeState], now: float) -> None:
         """Schedule a follow-up push/pull if `rows` list a member as alive that this node considers failed.

@@ -26,6 +26,7 @@ that time is still accepted when it arrives.
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from gossip.serf.effects import (
@@ -294,6 +295,11 @@ class Roster:
         """Return the failed members, each with the time at which it failed."""
         failed = [m for m in self._gone.values() if m.status is MemberStatus.FAILED]
         return [LostMember(m.name, m.address, m.changed_at) for m in failed]
+
+    def failed_since(self, since: float) -> list[SerfMember]:
+        """Return the failed members whose failure is not older than the time `since`."""
+        recent = takewhile(lambda member: member.changed_at >= since, reversed(self._gone.values()))
+        return [member for member in recent if member.status is MemberStatus.FAILED]
 
     def peers(self) -> tuple[KnownPeer, ...]:
         """Return the other members that have neither failed nor left, for the saved state."""

@@ -36,6 +36,11 @@ def split_service_address(value: str, agents_host: str) -> tuple[str, str]:
     return host, port or ""
 
 
+def is_balancer(tags: Mapping[str, str]) -> bool:
+    """Return whether a member with these tags is a load balancer."""
+    return DRAIN_VERSION in tags or tags.get(ROLE) == BALANCER_ROLE
+
+
 def encode_tags(tags: Mapping[str, str]) -> bytes:
     """Return the metadata that advertises `tags`, with the keys sorted.
 

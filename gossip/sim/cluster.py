@@ -140,7 +140,7 @@ class Cluster:
         for host in hosts:
             assert host.node is not None
             host.node.merge_remote_state(
-                PushPull(join=False, nodes=rows, user_state=b""),
+                PushPull(join=False, nodes=rows, user_state=host.node.local_state(join=False).user_state),
                 initiated=True,
                 now=host.local_time(self.now),
             )

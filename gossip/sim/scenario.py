@@ -85,7 +85,8 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
         base = msgspec.to_builtins(getattr(SwimConfig, self.profile)())
         base["packet_overhead"] = OVERHEAD if self.encrypt else 0
         swim = msgspec.convert(base | self.swim, SwimConfig, strict=False)
-        return msgspec.structs.replace(msgspec.convert(self.serf, SerfConfig, strict=False), swim=swim)
+        serf = msgspec.convert({"skip_old_events": True, **self.serf}, SerfConfig, strict=False)
+        return msgspec.structs.replace(serf, swim=swim)
 
     def expand(self, names: Iterable[str]) -> tuple[str, ...]:
         """Expand ranges and ``*`` in `names`. Return the host names in order and without duplicates."""

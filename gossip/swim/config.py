@@ -7,6 +7,7 @@ cluster. All times are in seconds. See memberlist's `config.go` and `util.go`, a
 from math import ceil, log, log2, log10
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 PUSH_PULL_SCALE_THRESHOLD = 32
 """The cluster size above which the push/pull interval grows.
@@ -28,10 +29,12 @@ Five are enough to supply the required confirmations even if some members skip t
 local health is poor.
 """
 
-MAX_RECIPIENTS = 64
-"""The most members that get one message directly. Any others get the message by gossip."""
-DIRECT_RATE = 640
-"""The profiles' limit for direct sends, in datagrams per second: ten changes to 64 members each."""
+MAX_RECIPIENTS = 256
+"""The most members that get one message directly in the profiles. Any others get the message by gossip."""
+DIRECT_RATE = 10 * MAX_RECIPIENTS
+"""The profiles' limit for direct sends, in datagrams per second."""
+MAX_RETURN_PINGS = 16
+"""The profiles' limit for the failed members that a node pings in one probe interval."""
 
 
 class SwimConfig(Struct, frozen=True, kw_only=True):
@@ -71,19 +74,29 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     # Datagrams per second in which a node with fast gossip sends its own news directly to other members (see
     # `gossip.serf.direct`).
     direct_rate: int = 0
+    max_recipients: int = 64  # members that get one message directly
+    return_pings: int = 0  # failed members to ping per probe interval (see `gossip.swim.return_pings`)
+    # While SWIM's broadcasts fill the packets, the upper layer goes first in every other packet.
+    alternate_queues: bool = False
 
     @classmethod
     def lan(cls) -> "SwimConfig":
         """Return the profile for one data centre (memberlist DefaultLANConfig)."""
-        return cls(verifiers=VERIFIERS, fast_gossip_rate=2, direct_rate=DIRECT_RATE)
+        return cls(
+            verifiers=VERIFIERS,
+            fast_gossip_rate=2,
+            direct_rate=DIRECT_RATE,
+            max_recipients=MAX_RECIPIENTS,
+            return_pings=MAX_RETURN_PINGS,
+            alternate_queues=True,
+        )
 
     @classmethod
     def wan(cls) -> "SwimConfig":
         """Return the profile for links between data centres (memberlist DefaultWANConfig)."""
-        return cls(
-            verifiers=VERIFIERS,
+        return replace(
+            cls.lan(),
             fast_gossip_rate=1,
-            direct_rate=DIRECT_RATE,
             probe_interval=5.0,
             probe_timeout=3.0,
             gossip_interval=0.5,
@@ -98,10 +111,8 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     @classmethod
     def local(cls) -> "SwimConfig":
         """Return the profile for loopback (memberlist DefaultLocalConfig)."""
-        return cls(
-            verifiers=VERIFIERS,
-            fast_gossip_rate=2,
-            direct_rate=DIRECT_RATE,
+        return replace(
+            cls.lan(),
             probe_timeout=0.2,
             indirect_checks=1,
             gossip_interval=0.1,

@@ -23,6 +23,11 @@ COMPOUND_ENTRY_BYTES = 2
 """The overhead of each message in a compound packet: the two bytes that hold its length."""
 
 
+def packed_size(parts: list[bytes]) -> int:
+    """Return the bytes that the messages `parts` take in a compound packet."""
+    return sum(map(len, parts)) + COMPOUND_ENTRY_BYTES * len(parts)
+
+
 class Broadcast:
     """An encoded message that is being gossiped to all members."""
 

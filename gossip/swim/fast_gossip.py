@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gossip.swim.config import MAX_RECIPIENTS, fast_fanout
+from gossip.swim.config import fast_fanout
 from gossip.wire.messages import MemberState
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ class FastGossip:
 
     def _needs_full_round(self, now: float) -> bool:
         peers = len(self._table) - 1
-        if not self._config.direct_rate or peers > MAX_RECIPIENTS:
+        if not self._config.direct_rate or peers > self._config.max_recipients:
             return True
         return self._piggyback.needs_full_round(lambda key: self._is_update(key, now))
 

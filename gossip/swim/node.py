@@ -8,6 +8,7 @@ The node receives three kinds of input: messages from the network, expired timer
 - `BroadcastQueue`, `Piggyback`, `FastGossip` and `GossipTicker` spread messages to the other members.
 - `Reclaims` decides whether a member's name may move to a new address.
 - `Strangers` starts a push/pull with an unknown peer that pings this node.
+- `ReturnPings` pings failed members, to take them back soon.
 - `PathChecks` tests the network paths to a member for an operator.
 - `Deadlines` holds the timers of all components.
 
@@ -39,6 +40,7 @@ from gossip.swim.path_check import PathCheckLate, PathChecks
 from gossip.swim.piggyback import Piggyback, longest_broadcast
 from gossip.swim.pings import Pings
 from gossip.swim.reclaim import ReclaimDue, Reclaims
+from gossip.swim.return_pings import ReturnPings
 from gossip.swim.state import SuspicionEnds, View
 from gossip.swim.timers import Timer
 from gossip.swim.unknown_peers import StrangerDue, Strangers
@@ -60,7 +62,7 @@ from gossip.wire.messages import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from gossip.swim.config import SwimConfig
     from gossip.swim.context import Runtime
@@ -147,6 +149,9 @@ class SwimNode:
         self.detector.start(now)
         self._strangers = Strangers(self.table, emit, self.deadlines)
         self._path_checks = PathChecks(config, pings, self._piggyback, runtime, emit)
+        self._return_pings = (
+            ReturnPings(self.table, pings, self._piggyback, emit) if config.return_pings else None
+        )
         phase = now + rng.random() * config.gossip_interval
         self._ticker = GossipTicker(config, self.table, self._piggyback, self.health, self.deadlines, phase)
         self._fast_gossip: FastGossip | None = None
@@ -321,6 +326,11 @@ class SwimNode:
         member = self.table.by_name.get(name)
         return member is not None and self._path_checks.begin(member, now)
 
+    def ping_failed(self, failed: Mapping[str, Address]) -> None:
+        """Ping the `failed` members, and take back those that respond. This needs `config.return_pings`."""
+        assert self._return_pings is not None
+        self._return_pings.send_round(failed)
+
     def push_pull_with(self, member: Member, *, join: bool = False) -> None:
         """Ask the driver for a push/pull with `member`."""
         self._emit(OpenPushPull(member.address, member.name, join))
@@ -410,6 +420,8 @@ class SwimNode:
         probe = self.detector.receive_ack(ack, now)
         self.reclaims.receive_ack(ack.seq)
         self._path_checks.receive_ack(ack.seq)
+        if self._return_pings is not None:
+            self._return_pings.receive_ack(ack.seq)
         if probe is None:
             return
         self._verification.probe_finished(probe, now)

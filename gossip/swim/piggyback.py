@@ -1,9 +1,11 @@
 """Builds every outgoing packet from a direct message and queued broadcasts (SWIM section 4.1).
 
 A direct message, such as a ping or an ack, rarely fills a datagram. The remaining space is filled with queued
-broadcasts, which is called *piggybacking*. SWIM's broadcasts go first, then those of the upper layer. Each
-packet is emitted as a `SendPacket` effect. No other module builds packets, so the size limit is enforced only
-here.
+broadcasts, which is called *piggybacking*. Each packet is emitted as a `SendPacket` effect. No other module
+builds packets, so the size limit is enforced only here.
+
+SWIM's broadcasts go first, then those of the upper layer. A new member gossips every member that it learns,
+which can fill its packets for minutes. The two layers then take turns, so that its queries still go out.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from gossip.swim.dissemination import (
     COMPOUND_ENTRY_BYTES,
     COMPOUND_HEADER_BYTES,
     BroadcastQueue,
+    packed_size,
 )
 from gossip.swim.effects import Effect, SendPacket
 from gossip.swim.member import CRC_SINCE_PROTOCOL, Member
@@ -40,7 +43,7 @@ def longest_broadcast(config: SwimConfig) -> int:
 class Piggyback:
     """Builds packets and emits them as `SendPacket` effects."""
 
-    __slots__ = ("_budget", "_delegate", "_emit", "_queue", "known", "limit")
+    __slots__ = ("_alternates", "_budget", "_delegate", "_emit", "_is_upper_turn", "_queue", "known", "limit")
 
     def __init__(
         self, config: SwimConfig, queue: BroadcastQueue, delegate: Delegate, emit: Callable[[Effect], None]
@@ -49,6 +52,8 @@ class Piggyback:
         self._queue = queue
         self._delegate = delegate
         self._emit = emit
+        self._alternates = config.alternate_queues
+        self._is_upper_turn = False
         self.limit = 0  # transmissions per broadcast; `SwimNode` updates this with the cluster size
         self.known = 0  # transmissions after which nearly all members have received a broadcast
 
@@ -94,8 +99,18 @@ class Piggyback:
         return bool(len(self._queue) or self._delegate.pending_broadcasts())
 
     def _take(self, budget: int, room: int) -> list[bytes]:
+        if self._is_upper_turn:
+            self._is_upper_turn = False
+            upper = self._delegate.take_broadcasts(budget, room)
+            return (
+                self._queue.take(budget - packed_size(upper), self.limit, room - len(upper), self.known)
+                + upper
+            )
+        queued = len(self._queue)
+        if not queued:
+            return self._delegate.take_broadcasts(budget, room)
         parts = self._queue.take(budget, self.limit, room, self.known)
-        used = sum(map(len, parts)) + COMPOUND_ENTRY_BYTES * len(parts)
+        self._is_upper_turn = self._alternates and len(parts) < queued
         if len(parts) < room:
-            parts += self._delegate.take_broadcasts(budget - used, room - len(parts))
+            parts += self._delegate.take_broadcasts(budget - packed_size(parts), room - len(parts))
         return parts

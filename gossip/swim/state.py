@@ -381,7 +381,7 @@ class View:
         if self.is_leaving:
             return
         claimed = unpack_address(alive.addr, alive.port)
-        if claimed in self._former:
+        if claimed in self._former and claimed != me.address:
             if alive.incarnation >= me.incarnation:
                 self._verify_accusation(me, alive.incarnation, now)
                 self._refute(alive.incarnation, now)

@@ -14,8 +14,8 @@ from msgspec import Struct
 from gossip.errors import RemoteProtocolError
 from gossip.host_port import MAX_PORT, host_port
 
-ADDRESS_CACHE_SIZE = 2048
-"""The size of the `unpack_address` cache. In a larger cluster, addresses are simply converted more often."""
+ADDRESS_CACHE_SIZE = 16_384
+"""The size of the `unpack_address` cache. A pass over all members would miss a smaller cache every time."""
 
 
 BROADCAST = IPv4Address("255.255.255.255")

@@ -388,7 +388,7 @@ class PacketRateChecker(Observer):
         self._cluster = cluster
         swim = cluster.config.swim
         gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
-        probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks)
+        probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks + swim.return_pings)
         self._timer_allowance = gossip + probes
         self._fast_rounds = MAX_BURST_ROUNDS + swim.fast_gossip_rate if swim.fast_gossip_rate else 0
         # Per host: packets sent, packets received, and packets received one tick earlier.

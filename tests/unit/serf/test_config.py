@@ -1,16 +1,12 @@
 """Tests for the default Serf configuration."""
 
-from msgspec.structs import replace
-
 from gossip.serf.config import SerfConfig
 from gossip.swim.config import SwimConfig
 
 
 def test_defaults_match_serf():
     config = SerfConfig()
-    assert config.swim == replace(
-        SwimConfig.lan(), verifiers=0, fast_gossip_rate=0, direct_rate=0
-    )  # works with every driver
+    assert config.swim == SwimConfig()  # works with every driver
     assert (config.broadcast_timeout, config.leave_propagate_delay) == (5.0, 1.0)
     assert (config.reap_interval, config.reconnect_interval) == (15.0, 30.0)
     assert (config.reconnect_timeout, config.tombstone_timeout) == (86_400.0, 86_400.0)

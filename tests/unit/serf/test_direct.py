@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.serf.config import SerfConfig
+from gossip.serf.direct import RESERVE_PER_BALANCER
 from gossip.serf.queries import QueryRequest
 from gossip.serf.tags import DRAIN_VERSION
-from gossip.swim.config import DIRECT_RATE, MAX_RECIPIENTS, SwimConfig
+from gossip.swim.config import DIRECT_RATE, SwimConfig
 from gossip.swim.effects import SendPacket
 from gossip.swim.fast_gossip import REPAIR_FANOUT
 from gossip.wire.messages import Alive, Dead
@@ -17,6 +18,7 @@ from gossip.wire.serf_messages import JoinIntent, LeaveIntent, UserEvent
 from tests.unit.properties.strategies import PARTS
 from tests.unit.serf.harness import ME, Rig, address_of, host, query
 
+MAX_RECIPIENTS = SwimConfig().max_recipients
 BALANCERS = ["n1", "n2"]
 LIVE_PEERS = [*BALANCERS, "n4"]
 
@@ -113,7 +115,7 @@ def test_large_cluster_gets_a_limited_number_of_datagrams(role):
 
 
 def test_burst_stops_for_other_members_before_load_balancers_and_recovers():
-    rig = rig_with(4, rate=MAX_RECIPIENTS + 6)
+    rig = rig_with(4, rate=RESERVE_PER_BALANCER * len(BALANCERS) + 6)
     sent = []
     for _ in range(35):
         send_event(rig)

@@ -7,7 +7,7 @@ from gossip.serf.config import SerfConfig
 from gossip.serf.effects import LeaveAnnounced, LeaveFinished
 from gossip.serf.leave import INTENT_HEAD_START, LEAVE, LeaveStage
 from gossip.serf.members import MemberStatus
-from gossip.swim.config import MAX_RECIPIENTS, SwimConfig
+from gossip.swim.config import SwimConfig
 from gossip.swim.effects import BroadcastFinished
 from gossip.wire.messages import Ack, Dead, Ping
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
@@ -257,13 +257,13 @@ def test_node_pruned_while_leaving_still_finishes_the_leave():
     assert ALIVE not in {member.status for member in rig.node.members() if member.name == ME}
 
 
-@pytest.mark.parametrize("peers", [3, MAX_RECIPIENTS, MAX_RECIPIENTS + 1])
+@pytest.mark.parametrize("peers", [3, 64, 65])
 @pytest.mark.parametrize("direct_rate", [0, 640])
 def test_leave_goes_on_sooner_if_every_member_gets_the_intent_directly(peers, direct_rate):
     config = SerfConfig(swim=SwimConfig(fast_gossip_rate=2, direct_rate=direct_rate))
     rig = rig_of(*(f"n{number}" for number in range(1, peers + 1)), config=config)
     begin(rig)
-    is_direct = peers <= MAX_RECIPIENTS
+    is_direct = peers <= SwimConfig().max_recipients
     assert len(rig.sent(LeaveIntent)) >= peers or not is_direct
     rig.advance(INTENT_HEAD_START * config.swim.gossip_interval + 0.001)
     assert bool(rig.emitted(LeaveAnnounced)) is is_direct

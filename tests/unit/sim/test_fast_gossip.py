@@ -12,7 +12,6 @@ from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, Membe
 from gossip.serf.members import MemberStatus
 from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions
-from gossip.swim.config import MAX_RECIPIENTS
 from gossip.swim.fast_gossip import QUIET_PERIOD
 from tests.unit.sim.harness import Watcher, advance, agree, block, cluster_of, until
 
@@ -52,11 +51,11 @@ def test_leave_is_known_to_all_before_the_second_half_of_a_tick():
     assert agree(cluster, MemberStatus.LEFT, "n3")
 
 
-@pytest.mark.parametrize("peers", [3, MAX_RECIPIENTS, MAX_RECIPIENTS + 1])
+@pytest.mark.parametrize("peers", [3, 32, 33])
 def test_leave_intent_arrives_before_the_leave_message_if_only_the_leaving_member_is_fast(peers):
     """Serf reports a member as failed if the two arrive in the other order."""
     cluster, watcher = quiet_cluster(peers, TICKS)
-    cluster.config = SerfConfig(swim=FAST)
+    cluster.config = SerfConfig(swim=replace(FAST, max_recipients=32))
     cluster.boot(host := cluster.add("fast"))
     cluster.make_converged(cluster.up())
     advance(cluster, 2 * QUIET_PERIOD)
@@ -64,7 +63,7 @@ def test_leave_intent_arrives_before_the_leave_message_if_only_the_leaving_membe
     cluster.leave(host)
     until(cluster, lambda: agree(cluster, MemberStatus.LEFT, "fast"), within=3)
     in_order = sum(seen_by(watcher, f"n{number}") == [MemberLeaving, MemberLeft] for number in range(peers))
-    assert in_order == peers if peers <= MAX_RECIPIENTS else in_order >= 0.9 * peers
+    assert in_order == peers if peers <= 32 else in_order >= 0.9 * peers
 
 
 def datagrams_under_ten_events_a_second(swim):

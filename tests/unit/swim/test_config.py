@@ -73,7 +73,14 @@ def test_push_pull_slows_down_beyond_32_members():
 
 
 def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
-    assert SwimConfig.lan() == SwimConfig(verifiers=VERIFIERS, fast_gossip_rate=2, direct_rate=640)
+    assert SwimConfig.lan() == SwimConfig(
+        verifiers=VERIFIERS,
+        fast_gossip_rate=2,
+        direct_rate=2560,
+        max_recipients=256,
+        return_pings=16,
+        alternate_queues=True,
+    )
 
 
 def test_profiles_match_the_memberlist_defaults():
