@@ -3,7 +3,7 @@
 import os
 import time
 
-from gossip.run.process_table import is_running, read_processes, user_of
+from gossip.run.process_table import is_running, owner_of, read_processes
 from gossip.run.recipients import Recipients
 from gossip.run.signals import exit_code_of, signal
 
@@ -45,6 +45,9 @@ class Application:
     def stop(self, number: int) -> None:
         """Send the stop signal."""
         self._stop_signal = number
+        if not _is_child(self._pid):  # an earlier stop has ended the shell, and its commands have survived
+            self.send(number)
+            return
         processes = read_processes(self._pid)
         self._children_at_stop = [process.pid for process in processes if process.parent == self._pid]
         self._stop(Recipients(processes, self._pid, number))
@@ -54,7 +57,7 @@ class Application:
         for pid in filter(_is_child, self._watched):
             for process in read_processes(pid):
                 send_signal(process.pid, signal.SIGKILL)
-            send_signal(pid, signal.SIGKILL)
+            send_signal(pid, signal.SIGKILL)  # in case there is no /proc
 
     def handle_exit(self, pid: int, returncode: int) -> None:
         """Note that the parent has reaped `pid`. A negative `returncode` is the signal that ended it."""
@@ -95,10 +98,9 @@ def send_signal(pid: int, number: int) -> None:
 
 def _send_as_owner(pid: int, number: int) -> None:
     """Signal an application that has switched to another user, in a container without CAP_KILL."""
-    owner, own_user = user_of(pid), os.geteuid()
-    if owner is None:
-        return
+    own_user = os.geteuid()
     try:
+        owner, _ = owner_of(pid)
         os.seteuid(owner)
         try:
             os.kill(pid, number)

@@ -10,6 +10,7 @@ import time
 from gossip.run import actions, reports
 from gossip.run.agent_process import AgentProcess
 from gossip.run.application import Application
+from gossip.run.free_memory import free_memory
 from gossip.run.health_marker import HealthMarker
 from gossip.run.log_lines import LogWriter
 from gossip.run.signals import exit_code_of, signal
@@ -43,6 +44,7 @@ class Parent:
         _fill_closed_descriptors()
         while True:
             received = self._wait_for_signal()
+            self._supervisor.handle_free_memory(free_memory())
             # Reports come first: whether the agent has joined decides how it is stopped.
             self._handle_reports()
             self._reap()

@@ -1,61 +1,148 @@
-"""Reads the descendants of a process from /proc."""
+"""Reads the descendants of a process, and their open files, from /proc."""
 
+import marshal
 import os
 
 from gossip.run.recipients import Process
 
-MAX_READ = 4096
+MAX_READ = 8192
 _STATE, _PARENT, _IGNORED, _CAUGHT = 0, 1, 30, 31
 """Fields of /proc/PID/stat, counted from the field after the command's name."""
 
 
 def read_processes(root: int) -> list[Process]:
-    """Return the process `root` and its descendants. Without /proc, the list is empty."""
-    try:
-        pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208
-    except OSError:
-        return []
-    stats = {pid: fields for pid in pids if (fields := _stat(pid))}
+    """Return the process `root` and its descendants. Without /proc, the list is empty.
+
+    Pipes are read only for shells and their commands, because only those form pipelines.
+    """
     processes = []
-    pending = [root] if root in stats else []
-    while pending:
-        pid = pending.pop()
-        fields = stats.pop(pid)
-        arguments = os.fsdecode(_read(pid, "cmdline")).split("\0")
-        pipes = _pipe(pid, 0), _pipe(pid, 1)
-        masks = int(fields[_CAUGHT]), int(fields[_IGNORED])
-        processes.append(Process(pid, int(fields[_PARENT]), arguments, *masks, *pipes))
-        pending += [child for child, its_fields in stats.items() if int(its_fields[_PARENT]) == pid]
+    shells = set()
+    for pid, fields in _descendants(root).items():
+        arguments = read_file(f"/proc/{pid}/cmdline").split("\0")
+        process = Process(pid, int(fields[_PARENT]), arguments, int(fields[_CAUGHT]), int(fields[_IGNORED]))
+        if process.is_shell:
+            shells.add(pid)
+        if process.is_shell or process.parent in shells:
+            files = _open_files(pid)
+            process.input_pipe, process.output_pipe = _pipe(files, "0"), _pipe(files, "1")
+        processes.append(process)
     return processes
+
+
+def may_own_socket(root: int, inodes: list[str]) -> bool:
+    """Return False if it is certain that neither `root` nor its descendants have one of these sockets.
+
+    A container's first process stands for the whole container, including the commands of ``docker exec``.
+    """
+    names = {f"socket:[{inode}]" for inode in inodes}
+    for pid in _all_pids() if root == 1 else _descendants(root):
+        files = _open_files(pid)
+        if files is None or not names.isdisjoint(files.values()):
+            return True
+    return False
 
 
 def is_running(pid: int) -> bool:
     """Return whether the process exists and is not a zombie."""
     fields = _stat(pid)
-    return bool(fields) and fields[_STATE] != b"Z"
+    return bool(fields) and fields[_STATE] != "Z"
 
 
-def user_of(pid: int) -> int | None:
-    """Return the real user ID of a process, or None if the process has exited."""
-    fields = _read(pid, "status").partition(b"\nUid:")[2].split()
-    return int(fields[0]) if fields else None
+def owner_of(pid: int) -> tuple[int, int]:
+    """Return the real user ID and group ID of a process.
+
+    Raises:
+        ProcessLookupError: the process has exited.
+    """
+    status = read_file(f"/proc/{pid}/status")
+    if not status:
+        raise ProcessLookupError
+    user, group = (int(status.partition(label)[2].split()[0]) for label in ("\nUid:", "\nGid:"))
+    return user, group
 
 
-def _stat(pid: int) -> list[bytes]:
-    return _read(pid, "stat").rpartition(b")")[2].split()
-
-
-def _read(pid: int, name: str) -> bytes:
+def read_file(path: str) -> str:
+    """Return the beginning of one of the kernel's files, or "" if the file cannot be read."""
     try:
-        with open(f"/proc/{pid}/{name}", "rb") as file:  # noqa: PTH123
-            return file.read(MAX_READ)
-    except OSError:  # the process has exited
-        return b""
-
-
-def _pipe(pid: int, descriptor: int) -> str:
-    try:
-        target = os.readlink(f"/proc/{pid}/fd/{descriptor}")  # noqa: PTH115
+        with open(path, "rb") as file:  # noqa: PTH123
+            return os.fsdecode(file.read(MAX_READ))
     except OSError:
         return ""
+
+
+def _all_pids() -> list[int]:
+    try:
+        return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208
+    except OSError:
+        return []
+
+
+def _descendants(root: int) -> dict[int, list[str]]:
+    """Return the fields of `root` and of its descendants. Each process comes before its children."""
+    stats = {pid: fields for pid in _all_pids() if (fields := _stat(pid))}
+    found = {}
+    pending = [root] if root in stats else []
+    while pending:
+        pid = pending.pop()
+        found[pid] = stats.pop(pid)
+        pending += [child for child, fields in stats.items() if int(fields[_PARENT]) == pid]
+    return found
+
+
+def _stat(pid: int) -> list[str]:
+    return read_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
+
+
+def _pipe(files: dict[str, str] | None, descriptor: str) -> str | None:
+    if files is None:
+        return None
+    target = files.get(descriptor, "")
     return target if target.startswith("pipe:") else ""
+
+
+def _open_files(pid: int) -> dict[str, str] | None:
+    """Return what each descriptor of a process refers to, or None if the kernel does not show that."""
+    try:
+        try:
+            return _read_links(pid)
+        except PermissionError:
+            return _read_links_as_owner(pid)
+    except (OSError, EOFError):
+        is_exiting = not read_file(f"/proc/{pid}/cmdline")
+        return {} if is_exiting else None
+
+
+def _read_links(pid: int) -> dict[str, str]:
+    links = {}
+    for descriptor in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
+        try:
+            links[descriptor] = os.readlink(f"/proc/{pid}/fd/{descriptor}")  # noqa: PTH115
+        except FileNotFoundError:  # closed in the meantime
+            continue
+    return links
+
+
+def _read_links_as_owner(pid: int) -> dict[str, str]:
+    """Read the links of an application that has switched users. A container's root lacks CAP_SYS_PTRACE.
+
+    A child does that, because a change of user would close this process's /proc/PID/fd to the application.
+
+    Raises:
+        EOFError: the owner cannot read the links either, or this process cannot become the owner.
+    """
+    user, group = owner_of(pid)
+    read_end, write_end = os.pipe()
+    with open(read_end, "rb") as source:  # noqa: PTH123
+        with open(write_end, "wb", buffering=0) as sink:  # noqa: PTH123
+            child = os.fork()
+            if child == 0:
+                try:
+                    os.setegid(group)
+                    os.seteuid(user)
+                    marshal.dump(_read_links(pid), sink)
+                finally:
+                    os._exit(0)
+        written = source.read()
+    os.waitpid(child, 0)
+    links: dict[str, str] = marshal.loads(written)  # noqa: S302 - written by the child above
+    return links

@@ -14,7 +14,8 @@ class Process:
     """One process, as /proc describes it.
 
     `caught` and `ignored` have bit N - 1 set if the process has a handler for signal N, or ignores it.
-    `input_pipe` and `output_pipe` name the pipes on its standard input and output, or are "".
+    `input_pipe` and `output_pipe` name the pipes on its standard input and output, or are "". They are None
+    if the kernel hides them, as it does after a process has changed its own user.
     """
 
     def __init__(
@@ -24,8 +25,8 @@ class Process:
         arguments: list[str],
         caught: int = 0,
         ignored: int = 0,
-        input_pipe: str = "",
-        output_pipe: str = "",
+        input_pipe: str | None = "",
+        output_pipe: str | None = "",
     ) -> None:
         self.pid = pid
         self.parent = parent
@@ -83,11 +84,17 @@ class Recipients:
         # A shell may survive other signals, or dump core on them.
         ending = self._number if process.has_trap(signal.SIGTERM) else signal.SIGTERM
         self.shells.append((process.pid, ending))
-        pipes = {child.output_pipe for child in children} - {""}
         for child in children:
-            if child.input_pipe in pipes:
+            if _is_filter(child, process, children):
                 self.filters.append(child.pid)
             elif child.ignores(self._number) and not child.is_shell:
                 self.background.append(child.pid)
             else:
                 self._add(child)
+
+
+def _is_filter(command: Process, shell: Process, commands: list[Process]) -> bool:
+    """Return whether `command` reads the output of another of the `commands` that `shell` has started."""
+    if not command.input_pipe or command.input_pipe == shell.input_pipe:
+        return False
+    return any(other.output_pipe in (command.input_pipe, None) for other in commands)

@@ -10,6 +10,9 @@ A stop begins with a stop signal, or with the application's exit. It has three s
    restarting, the step waits for that agent, because only an agent can ask for the drain.
 2. The application gets the stop signal, once.
 3. The parent exits when the application has exited.
+
+SIGINT and SIGQUIT do not stop every application: a JVM answers SIGQUIT with a thread dump. If the application
+survives such a signal, the stop is cancelled, and a new agent waits for the port as the first one did.
 """
 
 from gossip.run.actions import (
@@ -23,7 +26,7 @@ from gossip.run.actions import (
     StopApplication,
     log,
 )
-from gossip.run.signals import signal
+from gossip.run.signals import SIGNALLED, signal
 
 NEVER = float("inf")
 AGENT_LEFT, AGENT_FAILED, INVALID_SETTINGS, ADDRESS_LOST = 0, 1, 2, 3
@@ -38,6 +41,13 @@ EXIT_MARGIN = 1.0
 """Seconds that an agent gets beyond its leave timeout before it is killed."""
 ABORT_TIMEOUT = 10.0
 """Seconds between the stop signal and SIGKILL after invalid settings, when Docker's timeout does not run."""
+SURVIVAL_TIME = 15.0
+"""Seconds after SIGINT or SIGQUIT at which the application has survived it. Docker's stop timeout is ten."""
+AGENT_KILLED = SIGNALLED + signal.SIGKILL
+AGENT_MEMORY = 32 * 2**20
+"""Bytes that must be free before a killed agent is restarted. With less, the kernel would keep evicting the
+application's code to make room."""
+MEMORY_POLL_INTERVAL = 1.0
 
 
 class Supervisor:
@@ -65,24 +75,41 @@ class Supervisor:
         self._has_served = False
         self._has_lost_address = False
         self._is_member = False  # the cluster may list this member as alive
+        self._has_left = False  # an operator has run `gossip leave`
+        self._was_agent_killed = False
+        self._is_memory_low = False
 
         self._stop_signal: int | None = None
+        self._cancel_stop_at = NEVER
         self._failure_code: int | None = None
 
     @property
     def deadline(self) -> float:
         """The time at which to call `handle_timeout`, or `NEVER`. The first call starts the agent."""
-        return min(self._start_agent_at, self._kill_agent_at, self._kill_application_at)
+        return min(self._start_agent_at, self._kill_agent_at, self._kill_application_at, self._cancel_stop_at)
 
     @property
     def is_healthy(self) -> bool:
         """Whether the agent is ready and no stop has begun."""
         return self._agent_ready_since is not None and self._stop_signal is None
 
+    @property
+    def _waits_for_memory(self) -> bool:
+        return self._was_agent_killed and self._is_memory_low
+
+    def handle_free_memory(self, size: float) -> None:
+        """Note how many bytes the container can still allocate."""
+        self._is_memory_low = size < AGENT_MEMORY
+
     def handle_timeout(self, now: float) -> list[Action]:
         """Handle the timers that have expired."""
         if now >= self._start_agent_at:
+            if self._waits_for_memory:
+                self._start_agent_at = now + MEMORY_POLL_INTERVAL
+                return []
             return [self._start_agent()]
+        if now >= self._cancel_stop_at:
+            return self._cancel_stop(now)
         if now >= self._kill_agent_at:
             warning = log.warning("the agent did not leave in time: killing it")
             return [warning, self._kill_agent(), *self._continue_stop(now)]
@@ -93,7 +120,10 @@ class Supervisor:
 
     def handle_signal(self, number: int, now: float) -> list[Action]:
         """Handle a signal that the parent has received and the application has not."""
-        is_stop = number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, self._default_stop_signal)
+        if self._is_final(number) and self._can_cancel_stop():
+            self._stop_signal = number
+            self._cancel_stop_at = NEVER
+        is_stop = self._is_final(number) or number in (signal.SIGINT, signal.SIGQUIT)
         if is_stop and not self._is_application_stopping:
             return self._begin_stop(number, now)
         return [SignalApplication(number)] if self._is_application_running else []
@@ -103,6 +133,7 @@ class Supervisor:
         self._is_application_running = False
         self._application_exit_code = code
         self._kill_application_at = NEVER
+        self._cancel_stop_at = NEVER
         if self._stop_signal is None:
             return self._begin_stop(self._default_stop_signal, now)
         return self._continue_stop(now)
@@ -131,10 +162,11 @@ class Supervisor:
         """Handle the agent's exit. `code` is 128 + N after signal N."""
         ready_since = self._agent_ready_since
         self._forget_agent()
+        self._was_agent_killed = code == AGENT_KILLED
         if self._stop_signal is not None:
             return self._continue_stop(now)
         if code == AGENT_LEFT:
-            self._is_member = False
+            self._has_left = True
             return [log.info("the agent has left and is not restarted")]
         if (actions := self._give_up_on_agent(code, now)) is not None:
             return actions
@@ -143,6 +175,12 @@ class Supervisor:
             self._is_member = False
             self._has_lost_address = True
             return [log.warning("the agent lost its address: restarting it when there is a new one")]
+        if self._waits_for_memory:
+            return [
+                log.warning(
+                    "the agent was killed: restarting it when memory is free", needed_bytes=AGENT_MEMORY
+                )
+            ]
         return [log.warning("the agent exited: restarting it", exit_code=code)]
 
     def _give_up_on_agent(self, code: int, now: float) -> list[Action] | None:
@@ -171,6 +209,7 @@ class Supervisor:
     def _forget_agent(self) -> None:
         self._is_agent_running = False
         self._agent_ready_since = None
+        self._is_agent_leaving = False
         self._kill_agent_at = NEVER
 
     def _abort(self, code: int, now: float) -> list[Action]:
@@ -183,9 +222,9 @@ class Supervisor:
             return []
         self._stop_signal = number
         actions: list[Action] = []
-        is_restart_pending = self._start_agent_at != NEVER
+        can_restart = self._start_agent_at != NEVER and not self._waits_for_memory
         self._start_agent_at = NEVER
-        if is_restart_pending and self._is_member and self._is_application_running:
+        if can_restart and self._is_member and self._is_application_running:
             actions.append(self._start_agent())
         if self._is_agent_running and not self._is_member:
             actions.append(self._kill_agent())
@@ -204,7 +243,25 @@ class Supervisor:
             return self._exit()
         self._is_application_stopping = True
         self._kill_application_at = now + self._kill_timeout
+        if self._can_cancel_stop() and not self._has_left:
+            self._cancel_stop_at = now + SURVIVAL_TIME
         return self._stop_application()
+
+    def _is_final(self, number: int) -> bool:
+        """Return whether a signal always means a stop, however long the application takes to exit."""
+        return number in (signal.SIGTERM, self._default_stop_signal)
+
+    def _can_cancel_stop(self) -> bool:
+        return self._stop_signal is not None and not self._is_final(self._stop_signal)
+
+    def _cancel_stop(self, now: float) -> list[Action]:
+        self._cancel_stop_at = NEVER
+        self._stop_signal = None
+        self._is_application_stopping = False
+        self._is_member = False
+        self._port_timeout = NEVER
+        self._start_agent_at = now
+        return [log.info("the application survived the signal: rejoining if its port is open")]
 
     def _stop_application(self) -> list[Action]:
         assert self._stop_signal is not None

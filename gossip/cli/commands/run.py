@@ -28,7 +28,8 @@ def run(*, command: tuple[str, ...]) -> int:
     port accepts connections, and is restarted if it dies.
 
     On SIGTERM, SIGINT, SIGQUIT or the signal in GOSSIP_STOP_SIGNAL, the agent leaves the cluster, and then
-    COMMAND gets that signal. Other signals go to COMMAND at once.
+    COMMAND gets that signal. Other signals go to COMMAND at once. If COMMAND still listens 15s after a SIGINT
+    or SIGQUIT that is not in GOSSIP_STOP_SIGNAL, the agent joins again.
     """
     if not command:
         raise click.UsageError("no command to run: write it after '--', or repeat the image's CMD")

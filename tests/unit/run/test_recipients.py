@@ -90,3 +90,17 @@ def test_each_child_of_an_ended_shell_is_listed_once_and_no_other_descendant(pro
     listed = [*shells, *recipients.programs, *recipients.background, *recipients.filters]
     assert sorted(listed) == [1, *(process.pid for process in processes if process.parent in shells)]
     assert all(processes[pid - 1].is_shell for pid in shells)
+
+
+@pytest.mark.parametrize(
+    ("server_output", "shell_input", "filters"),
+    [(None, "", [3]), (None, "pipe:[7]", []), ("pipe:[8]", "", [])],
+    ids=["hidden-writer", "input-of-the-container", "here-document"],
+)
+def test_command_is_a_filter_if_another_command_may_write_its_input(server_output, shell_input, filters):
+    processes = [
+        Process(1, 0, SHELL, input_pipe=shell_input),
+        Process(2, 1, ["server"], input_pipe=None, output_pipe=server_output),
+        Process(3, 1, ["tee"], input_pipe="pipe:[7]"),
+    ]
+    assert Recipients(processes, 1, SIGTERM).filters == filters

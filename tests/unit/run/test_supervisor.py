@@ -18,10 +18,13 @@ from gossip.run.supervisor import (
     ADDRESS_LOST,
     AGENT_FAILED,
     AGENT_LEFT,
+    AGENT_MEMORY,
     EXIT_MARGIN,
     INVALID_SETTINGS,
+    MEMORY_POLL_INTERVAL,
     NEVER,
     STABLE_AFTER,
+    SURVIVAL_TIME,
     Supervisor,
 )
 from tests.unit.run.harness import LEAVE_TIMEOUT, Scenario, joined
@@ -69,8 +72,72 @@ def test_stop_drains_and_then_sends_the_same_signal_and_waits(number):
     scenario = joined(Supervisor(SIGWINCH))
     assert scenario.signal(number) == [(SignalAgent, SIGTERM)]
     assert scenario.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
-    assert scenario.wait(DAY) == []
+    assert scenario.wait(SURVIVAL_TIME - 1) == []
     assert scenario.exit_application(3) == [(Exit, 3)]
+    assert scenario.supervisor.deadline == NEVER
+
+
+@pytest.mark.parametrize("number", [SIGTERM, SIGQUIT])
+def test_slow_shutdown_after_sigterm_or_the_configured_signal_never_rejoins(number):
+    scenario = joined(Supervisor(SIGQUIT))
+    scenario.signal(number)
+    scenario.exit_agent(AGENT_LEFT)
+    assert scenario.wait(DAY) == []
+
+
+@pytest.mark.parametrize("number", [SIGINT, SIGQUIT])
+def test_application_that_survives_its_signal_rejoins_every_time(serving, number):
+    for _ in range(2):
+        assert serving.signal(number) == [(SignalAgent, SIGTERM)]
+        assert serving.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
+        assert serving.signal(number) == [(SignalApplication, number)]
+        assert serving.wait(SURVIVAL_TIME) == [(StartAgent, NEVER, False)]
+        assert serving.join() == []
+        assert serving.supervisor.is_healthy
+    assert serving.messages == ["the application survived the signal: rejoining if its port is open"] * 2
+
+
+def test_slow_shutdown_with_a_closed_port_ends_without_a_second_drain(serving):
+    serving.signal(SIGQUIT)
+    serving.exit_agent(AGENT_LEFT)
+    serving.wait(DAY)
+    assert serving.exit_application(0) == [(KillAgent,), (Exit, 0)]
+
+
+def test_sigterm_during_the_drain_for_a_thread_dump_stops_the_application(serving):
+    serving.signal(SIGQUIT)
+    assert serving.signal(SIGTERM) == []
+    assert serving.exit_agent(AGENT_LEFT) == [(StopApplication, SIGTERM)]
+    assert serving.wait(DAY) == []
+
+
+def test_sigterm_after_a_thread_dump_prevents_the_rejoin(serving):
+    serving.signal(SIGQUIT)
+    serving.exit_agent(AGENT_LEFT)
+    assert serving.signal(SIGTERM) == [(SignalApplication, SIGTERM)]
+    assert serving.wait(DAY) == []
+
+
+def test_thread_dump_does_not_undo_gossip_leave(serving):
+    serving.exit_agent(AGENT_LEFT)
+    assert serving.signal(SIGQUIT) == [(StopApplication, SIGQUIT)]
+    assert serving.wait(DAY) == []
+
+
+def test_killed_agent_is_restarted_only_when_it_fits_into_memory(serving):
+    serving.supervisor.handle_free_memory(AGENT_MEMORY - 1)
+    serving.exit_agent(KILLED)
+    assert serving.wait(600) == []
+    assert serving.messages == ["the agent was killed: restarting it when memory is free"]
+    serving.supervisor.handle_free_memory(AGENT_MEMORY)
+    assert serving.wait(MEMORY_POLL_INTERVAL) == [(StartAgent, 0.0, False)]
+
+
+def test_low_memory_delays_neither_an_agent_that_exited_by_itself_nor_a_stop(serving):
+    serving.supervisor.handle_free_memory(0)
+    assert restart_delay(serving, AGENT_FAILED) == 0
+    serving.exit_agent(KILLED)
+    assert serving.signal(SIGTERM) == [(StopApplication, SIGTERM)]
 
 
 @pytest.mark.parametrize("number", [SIGHUP, SIGUSR1, SIGWINCH])
