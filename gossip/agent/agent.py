@@ -121,6 +121,7 @@ class Agent:
         self.rpc_address = ""
         self.ready = trio.Event()  # set when the agent is serving and has completed its first join
         self.before_finish_leave: Callable[[], Awaitable[None]] | None = None
+        self.rename: Callable[[], str] | None = None  # gives the next run a new name, and returns it
         self.exit_code = EXIT_LEFT
         self._leave_requested = trio.Event()
         self._stops_when_left = False

@@ -51,7 +51,9 @@ log = logging.getLogger("gossip.agent")
 
 @surviving_early_reloads()
 def main(
-    overrides: Mapping[str, object], config_files: Sequence[Path] = (), tasks: Sequence[BackgroundTask] = ()
+    overrides: Mapping[str, object],
+    config_files: Sequence[Path] = (),
+    supervision: BackgroundTask | None = None,
 ) -> int:
     """Run an agent until it leaves, and return the exit code.
 
@@ -59,7 +61,7 @@ def main(
     interface has the agent's address any more.
 
     `overrides` holds the command-line flags, keyed by `AgentConfig` field. None means "not given".
-    `tasks` run in the background.
+    See `run` for `supervision`.
     """
 
     def load() -> AgentConfig:
@@ -81,7 +83,7 @@ def main(
 
         # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
-            return HostLoop().run(partial(run, config, panels=tasks, reload=reload))
+            return HostLoop().run(partial(run, config, supervision=supervision, reload=reload))
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")
             return EXIT_USAGE
@@ -103,6 +105,7 @@ async def run(
     panels: Sequence[BackgroundTask] = (),
     reload: Callable[[], AgentConfig] | None = None,
     handle_signals: bool = True,
+    supervision: BackgroundTask | None = None,
     task_status: trio.TaskStatus[Agent] = trio.TASK_STATUS_IGNORED,
 ) -> int:
     """Run an agent that owns its process until it leaves or must stop, and return its exit code.
@@ -117,6 +120,7 @@ async def run(
             the agent stops.
         reload: Called on SIGHUP to load the new settings.
         handle_signals: Whether to install the agent's signal handlers.
+        supervision: The additional background task of an agent under ``gossip run``.
         task_status: Receives the `Agent` as soon as it is serving. The caller may then set
             `Agent.before_finish_leave` and add to `Agent.routes`. `Agent.ready` is set after the join.
 
@@ -130,7 +134,7 @@ async def run(
         opened.driver.observers.extend(observers)
         agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ, opened.holds_path)
         signals = partial(receive_signals, agent, reload) if handle_signals else None
-        return await _serve(agent, opened, panels, signals, task_status)
+        return await _serve(agent, opened, panels, signals, task_status, supervision)
 
 
 @asynccontextmanager
@@ -195,6 +199,7 @@ async def _serve(
     tasks: Sequence[BackgroundTask],
     signals: Callable[..., Awaitable[None]] | None,
     task_status: trio.TaskStatus[Agent],
+    supervision: BackgroundTask | None = None,
 ) -> int:
     """Run all of an agent's tasks until the agent stops, and return its exit code."""
     agent.driver.observers += agent.readers
@@ -210,7 +215,7 @@ async def _serve(
             await _start_servers(agent, opened, nursery)
             report_start(agent)
             nursery.start_soon(agent.leave_when_asked)
-            for task in (*_builtin_tasks(agent, opened), *tasks):
+            for task in filter(None, (*_builtin_tasks(agent, opened), *tasks, supervision)):
                 nursery.start_soon(agent.run_task, task)
             task_status.started(agent)
             nursery.start_soon(join_at_start, agent)

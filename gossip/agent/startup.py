@@ -23,13 +23,14 @@ from gossip.agent.ipc.listener import (
     open_unix_listener,
 )
 from gossip.agent.keys import configured_keys
-from gossip.agent.node.advertise import own_address
+from gossip.agent.node.advertise import guess_address, is_ipv6
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.interfaces import (
     UNSPECIFIED,
     address_of_interface,
     check_interface,
+    default_interface,
     interface_addresses,
 )
 from gossip.agent.node.resolve import resolve
@@ -106,7 +107,8 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         flight_recorder = FlightRecorder(Path(config.record_dir))
         if config.record:
             node = flight_recorder.record(node)
-    driver = Driver(node, transport, envelope, rpc.port if rpc is not None else 0)
+    rpc_port = rpc.port if rpc is not None else 0
+    driver = Driver(node, transport, envelope, rpc_port, is_address_guessed=_is_guessed(config, transport))
     if flight_recorder is not None:
         driver.on_bug = flight_recorder.dump_after_bug
     if snapshot is not None:
@@ -176,15 +178,19 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
     except GossipError:
         transport.close()
         raise
-    is_autodetected = not config.advertise and transport.address.host in UNSPECIFIED
+    pack = pack_mapped_address if _is_guessed(config, transport) else pack_address
     return transport, LocalMember(
         config.node_name,
-        pack_mapped_address(advertised.host) if is_autodetected else pack_address(advertised.host),
+        pack(advertised.host),
         advertised.port,
         config.tags,
         config.protocol,
         first_incarnation(time()),
     )
+
+
+def _is_guessed(config: AgentConfig, transport: Transport) -> bool:
+    return not config.advertise and transport.address.host in UNSPECIFIED
 
 
 async def _advertised_address(config: AgentConfig, bound: Address) -> Address:
@@ -195,8 +201,8 @@ async def _advertised_address(config: AgentConfig, bound: Address) -> Address:
             raise ConfigError(f"cannot advertise {host}: peers could not reach it (see --advertise)")
         return Address(host, advertise.port or bound.port)
     if bound.host in UNSPECIFIED:
-        seeds = (*config.start_join, *config.retry_join)
-        host = await own_address(interface_addresses(), seeds, bound.port, ipv6=":" in bound.host)
+        ipv6 = is_ipv6(bound.host)
+        host = guess_address(interface_addresses(), ipv6=ipv6, default=default_interface(ipv6=ipv6))
         return Address(host, bound.port)
     return bound
 

@@ -13,14 +13,16 @@ import threading
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 
 import trio
 
+from gossip.agent.config.cross_checks import MAX_DNS_LABEL
 from gossip.agent.config.image_defaults import has_service
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.sources import load_config
+from gossip.agent.config.sources import explained_config
 from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
@@ -43,6 +45,7 @@ LOOPBACK_WARN_AFTER = 2.0
 """Seconds for which a port must be open only on loopback, because the other listeners may follow."""
 NO_SERVICE_WARN_AFTER = 5.0
 """Seconds before a missing service is logged. Most one-off commands have ended by then."""
+NAME_SUFFIX_BYTES = 4
 
 log = logging.getLogger("gossip.agent")
 
@@ -52,11 +55,29 @@ def run_supervised(
 ) -> int:
     """Wait as `wait_until_joinable` does, run the agent, and return its exit code."""
     try:
-        config = load_config(flags, config_files)
-        wait_until_joinable(config, port_timeout, needs_address=needs_address)
+        config, origins = explained_config(flags, config_files)
+        check_ready_fd(config.ready_fd)
     except ConfigError as error:
         return refuse(PROGRAM, error)
-    return main(flags, config_files, () if has_service(config) else (_warn_without_service,))
+    # The readiness notification closes its descriptor, and some reports follow it.
+    parent = None if config.ready_fd is None else os.dup(config.ready_fd)
+    wait_until_joinable(config, parent, port_timeout, needs_address=needs_address)
+
+    async def supervision(agent: Agent) -> None:
+        if "node_name" not in origins:
+            agent.rename = partial(_rename, agent.name, parent)
+        if not has_service(config):
+            await _warn_without_service(agent)
+
+    return main(flags, config_files, supervision)
+
+
+def _rename(host_name: str, parent: int | None) -> str:
+    """Make the parent start its next agents under `host_name` with a random suffix, and return that name."""
+    suffix = f"-{os.urandom(NAME_SUFFIX_BYTES).hex()}"
+    name = host_name[: MAX_DNS_LABEL - len(suffix)] + suffix
+    _report(parent, f"{reports.RENAMED} {name}")
+    return name
 
 
 async def _warn_without_service(agent: Agent) -> None:
@@ -68,21 +89,18 @@ async def _warn_without_service(agent: Agent) -> None:
         )
 
 
-def wait_until_joinable(config: AgentConfig, port_timeout: float, *, needs_address: bool) -> None:
-    """Return when the agent may join. Reports go to `config.ready_fd`.
+def wait_until_joinable(
+    config: AgentConfig, parent: int | None, port_timeout: float, *, needs_address: bool
+) -> None:
+    """Return when the agent may join.
 
     Args:
         config: The agent's settings.
+        parent: The descriptor for reports.
         port_timeout: Seconds after which the agent joins although no port accepts connections.
         needs_address: Whether to wait until this host has an address other than loopback.
-
-    Raises:
-        ConfigError: `config.ready_fd` is not open.
     """
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)  # leave if the parent is killed
-    # The readiness notification closes its descriptor, and the application may open its port after that.
-    check_ready_fd(config.ready_fd)
-    parent = None if config.ready_fd is None else os.dup(config.ready_fd)
     _report(parent, f"{reports.SETTINGS} {config.leave_timeout:f} {config.log_format}")
     while needs_address and not _has_address():
         time.sleep(MAX_POLL_INTERVAL / 2)

@@ -1,46 +1,90 @@
-"""Chooses the address to advertise when the agent listens on all interfaces.
+"""Decides which address to advertise when the agent listens on all interfaces. Pure.
 
-The agent prefers the local address that it would use to reach its seeds. Serf uses the address of the default
-route instead, which is wrong if the members communicate over a different network. In Docker Swarm, for
-example, the default route leads to the host, and other members cannot reach that address.
+Until the agent has met another member, the address is a guess: that of the default route, as in Serf. The
+guess is wrong if the members use another network. In Docker Swarm, for example, the default route leads to
+the host. So the local address of the first successful join decides, whichever side has opened the connection.
+
+The address changes before the agent sends its state, because peers treat a second address for one name as a
+name conflict. For the same reason, later joins change nothing.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable
+from enum import Enum, auto
+from ipaddress import ip_address
 
-import trio
+from gossip.agent.node.interfaces import Row
+from gossip.errors import StartError
 
-from gossip.agent.node.interfaces import (
-    Row,
-    choose_address,
-    default_interface,
-    is_choice,
-    source_towards,
-)
-from gossip.agent.node.resolve import resolve_all
-from gossip.wire.address import Address
-
-LOOKUP_TIMEOUT = 3.0
-"""Timeout in seconds for resolving the seeds, so that a dead DNS server does not hold up startup for long."""
+CONTAINER_BRIDGES = ("docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr")
+"""Name prefixes of the interfaces that only this host's containers and virtual machines can reach."""
 
 
-async def own_address(
-    present: Collection[Row], seeds: Sequence[str], default_port: int, *, ipv6: bool
-) -> str:
-    """Return the address to advertise, chosen from the local interface addresses in `present`.
+class Certainty(Enum):
+    """How much is known about the advertised address."""
+
+    GUESSED = auto()
+    CONNECTED = auto()
+    """A connection to a seed has used the address, but no other member has responded yet."""
+    DECIDED = auto()
+    """The address is configured, or another member knows it."""
+
+
+def guess_address(candidates: Iterable[Row], *, ipv6: bool, default: str = "") -> str:
+    """Return a private address among this machine's `candidates`, or else a loopback address.
+
+    The family that `ipv6` names is preferred, and then the interface `default`, which has the default route.
 
     Raises:
-        StartError: there is no suitable address in the requested address family.
+        StartError: there is no such address.
     """
-    towards = await sources_towards(seeds, default_port) if is_choice(present, ipv6=ipv6) else frozenset()
-    return choose_address(present, ipv6=ipv6, towards=towards, default=default_interface(ipv6=ipv6))
+
+    def preference(row: Row) -> tuple[bool, bool, bool]:
+        interface, host = row
+        return not ip_address(host).is_loopback, is_ipv6(host) == ipv6, interface == default
+
+    eligible = [row for row in candidates if not ((ip := ip_address(row[1])).is_global or ip.is_link_local)]
+    if not eligible:
+        raise StartError("cannot choose an address to advertise: no private address found (use --advertise)")
+    return max(eligible, key=preference)[1]
 
 
-async def sources_towards(seeds: Sequence[str], default_port: int) -> frozenset[str]:
-    """Return the local addresses that this machine would use to reach `seeds`.
+def adopts_outgoing(certainty: Certainty, local: str, *, is_to_self: bool) -> bool:
+    """Return whether to advertise `local`, the address of a connection that this agent has opened."""
+    if certainty is Certainty.DECIDED or not is_routable(local):
+        return False
+    # A seed's name can resolve to several addresses of this agent. They must not take turns.
+    return certainty is Certainty.GUESSED or not is_to_self
 
-    Seeds that cannot be resolved in time are ignored.
+
+def adopts_incoming(local: str, interfaces: Iterable[Row], member_hosts: Iterable[str]) -> bool:
+    """Return whether to advertise `local`, at which the first peer has reached this agent.
+
+    `member_hosts` are the advertised addresses of the members that the peer knows.
     """
-    resolved: dict[str, tuple[Address, ...]] = {}
-    with trio.move_on_after(LOOKUP_TIMEOUT):
-        resolved, _ = await resolve_all(seeds, default_port)
-    return frozenset(source_towards(to) for found in resolved.values() for to in found) - {""}
+    if any(host == local and name.startswith(CONTAINER_BRIDGES) for name, host in interfaces):
+        return False
+    # A peer contacts a dual-stack seed in both families, even if its cluster uses only one.
+    return is_routable(local) and any(is_ipv6(host) == is_ipv6(local) for host in member_hosts)
+
+
+def has_better_join(local: str, concurrent: Iterable[str], advertised: str) -> bool:
+    """Return whether a join from `local` should wait for a join from one of the `concurrent` addresses.
+
+    If joins work over several networks, the result then does not depend on which network is fastest.
+    """
+
+    def preference(host: str) -> tuple[bool, bool, bool]:
+        return is_routable(host), host == advertised, is_ipv6(host) == is_ipv6(advertised)
+
+    return any(preference(other) > preference(local) for other in concurrent)
+
+
+def is_ipv6(host: str) -> bool:
+    """Return whether the IP address `host` is an IPv6 address."""
+    return ":" in host
+
+
+def is_routable(host: str) -> bool:
+    """Return whether another machine could reach the IP address `host`."""
+    ip = ip_address(host)
+    return not (ip.is_loopback or ip.is_link_local)

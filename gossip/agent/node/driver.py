@@ -26,6 +26,7 @@ from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.host_loop import Served, own_loop
 from gossip.agent.node.outbound_streams import OutgoingStreams
+from gossip.agent.node.own_address import OwnAddress
 from gossip.agent.node.rate_limit import DatagramRateLimiter
 from gossip.agent.node.streams import Streams
 from gossip.agent.node.symptoms import Symptoms
@@ -84,7 +85,15 @@ log = logging.getLogger("gossip.agent")
 class Driver:
     """Runs one node. After creating the driver, start `run` as a task."""
 
-    def __init__(self, node: SerfNode, transport: Transport, envelope: Envelope, rpc_port: int = 0) -> None:
+    def __init__(
+        self,
+        node: SerfNode,
+        transport: Transport,
+        envelope: Envelope,
+        rpc_port: int = 0,
+        *,
+        is_address_guessed: bool = False,
+    ) -> None:
         self.node = node
         self._clock = trio.lowlevel.current_clock()
         self.observers: list[Observer] = []
@@ -101,6 +110,7 @@ class Driver:
             self.now(),
         )
         self.destinations = EgressFilter(transport.address, node.members()[0].address, rpc_port)
+        self.own_address = OwnAddress(node, self.apply, self.destinations, is_guessed=is_address_guessed)
         self._current_source: Address | None = None  # the source of the datagram being handled
         self.event_log = MemberEventLog()
         self.symptoms = Symptoms(self.now())
@@ -164,14 +174,7 @@ class Driver:
         Raises:
             LocalProtocolError: too many joins are in progress.
         """
-        return await self.outgoing.joins.outcome(
-            self.apply(lambda node, _: self._begin_join(node, seeds, replay))
-        )
-
-    def _begin_join(self, node: SerfNode, seeds: Sequence[str], replay: bool) -> int:
-        attempt = node.join(tuple(seeds), replay=replay)
-        self.outgoing.joins.expect(attempt)
-        return attempt
+        return await self.outgoing.joins.join(seeds, replay=replay)
 
     async def broadcast_done(self, token: int, timeout: float) -> bool:  # noqa: ASYNC109 - a result, not an error
         """Wait up to `timeout` seconds for the broadcast with this `token`; return whether it finished."""
@@ -379,7 +382,7 @@ class Driver:
             case BroadcastFinished():
                 self._finish(effect.token)
             case ResolveSeeds() | ContactSeed() | JoinEnded():
-                self.outgoing.join(effect)
+                self.outgoing.joins.carry_out(effect)
             case LeaveAnnounced():
                 self.leave_announced.set()
             case LeaveFinished():

@@ -1,4 +1,4 @@
-"""Lists this machine's IP addresses and routes, and chooses the addresses to bind to and advertise.
+"""Lists this machine's IP addresses and routes, and chooses the address to bind to.
 
 This works only on Linux. To avoid a dependency, it reads IPv4 addresses with an ioctl and IPv6 addresses from
 /proc.
@@ -8,8 +8,8 @@ import array
 import fcntl
 import socket
 import struct
-from collections.abc import Container, Iterable
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from collections.abc import Iterable
+from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
 from gossip.errors import StartError
@@ -29,50 +29,6 @@ Row = tuple[str, str]
 def interface_addresses() -> list[Row]:
     """Return the (interface, address) pairs of all interfaces that are up: IPv4 first, in kernel order."""
     return _ipv4_addresses() + _ipv6_addresses()
-
-
-def choose_address(
-    candidates: Iterable[Row], *, ipv6: bool, towards: Container[str] = (), default: str = ""
-) -> str:
-    """Return the address to advertise when listening on all interfaces.
-
-    In order of preference, this is an address in `towards`, a private address on the interface of the default
-    route, any other private address, or a loopback address.
-
-    Args:
-        candidates: This machine's interfaces and addresses.
-        ipv6: Whether to choose an IPv6 address instead of an IPv4 address.
-        towards: The local addresses used to reach the seeds. These are chosen even if they are public.
-        default: The name of the interface with the default route, which is the one that Serf prefers.
-
-    Raises:
-        StartError: there is no suitable address in the requested address family.
-    """
-    usable = _usable(candidates, ipv6=ipv6)
-    non_loopback = [(name, ip) for name, ip in usable if not ip.is_loopback]
-    eligible = [(name, ip) for name, ip in non_loopback if not ip.is_global or str(ip) in towards]
-    if eligible:
-        _, best = min(eligible, key=lambda row: (str(row[1]) not in towards, row[0] != default))
-        return str(best)
-    for _, ip in usable:
-        if ip.is_loopback:
-            return str(ip)
-    raise StartError("cannot choose an address to advertise: no private address found (use --advertise)")
-
-
-def is_choice(candidates: Iterable[Row], *, ipv6: bool) -> bool:
-    """Return whether the routes to the seeds can affect which address `choose_address` picks.
-
-    That is the case if there are several non-loopback addresses, or a public one.
-    """
-    non_loopback = [ip for _, ip in _usable(candidates, ipv6=ipv6) if not ip.is_loopback]
-    return len(non_loopback) > 1 or any(ip.is_global for ip in non_loopback)
-
-
-def _usable(candidates: Iterable[Row], *, ipv6: bool) -> list[tuple[str, IPv4Address | IPv6Address]]:
-    wanted = IPv6Address if ipv6 else IPv4Address
-    rows = [(name, ip_address(text)) for name, text in candidates]
-    return [(name, ip) for name, ip in rows if isinstance(ip, wanted) and not ip.is_link_local]
 
 
 def default_interface(*, ipv6: bool) -> str:

@@ -15,7 +15,7 @@ from gossip.agent.node.streams import StreamHost, Streams
 from gossip.agent.node.symptoms import Symptoms
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
-from gossip.serf.effects import JoinEffect
+from gossip.serf.local_state import OwnState
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.wire.address import Address
 from gossip.wire.messages import Ack, PushPull
@@ -47,7 +47,7 @@ class OutgoingStreams:
         self.nursery: trio.Nursery | None = None
         self.count = 0  # streams currently open, excluding those for joins
         self.skipped = 0  # streams not opened because the limit was reached
-        self.joins = Joins(host.node.name, default_port, self._exchange_for_join, host.apply)
+        self.joins = Joins(host.node, default_port, self._exchange_for_join, host.apply, self._start)
         self._host = host
         self._streams = streams
         self._bugs = BugReporter()
@@ -65,10 +65,6 @@ class OutgoingStreams:
         else:
             self._start(partial(self._ping, effect))
 
-    def join(self, effect: JoinEffect) -> None:
-        """Carry out a join effect. `gossip.serf.join` limits how many of these run at once."""
-        self.joins.carry_out(effect, self._start)
-
     async def push_pull(self, to: Address, *, join: bool, replay: bool = False) -> PushPull:
         """Exchange full state with the node at `to`, then merge the peer's state and return it.
 
@@ -77,9 +73,19 @@ class OutgoingStreams:
             RemoteProtocolError: the peer's state is malformed, or its protocol versions are incompatible.
             trio.TooSlowError: the exchange took longer than the stream timeout.
         """
-        reply = await self._streams.exchange(to, lambda: self._host.node.own_state(join=join))
+        own_address = self._host.own_address
+        sent = own_address.current
+
+        def take_state() -> OwnState:
+            nonlocal sent
+            sent = own_address.current
+            return self._host.node.own_state(join=join)
+
+        with own_address.dialing(to):
+            reply = await self._streams.exchange(to, take_state, partial(own_address.connected, to))
         if not isinstance(reply, PushPull):
             raise RemoteProtocolError(f"answered a push/pull with {type(reply).__name__}")
+        own_address.replied(reply, sent.host)
         peer = self._host.node.swim.table.name_at.get(to) or str(to)
         await self._host.merge(reply, initiated=True, replay=replay, peer=peer)
         return reply
@@ -134,7 +140,7 @@ class OutgoingStreams:
         if not probe.is_acked:
             self._host.event_log.report_tcp_only(ping.node, ping.to, self._host.now())
 
-    def _accepted(self, ping: OpenStreamPing) -> None:
+    async def _accepted(self, ping: OpenStreamPing, _local: str) -> None:
         self._host.apply(lambda node, now: node.stream_ping_accepted(ping.seq, now))
 
     def _ping_failed(self, ping: OpenStreamPing, reason: str, *, refused: bool = False) -> None:

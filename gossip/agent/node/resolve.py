@@ -5,8 +5,8 @@ own thread limit, so that a dead DNS server delays only other lookups.
 """
 
 import socket
-from collections.abc import Sequence
 from functools import partial
+from typing import NamedTuple
 
 import trio
 
@@ -22,10 +22,15 @@ A stuck lookup keeps its slot until the resolver gives up, even after `RESOLVE_T
 """
 MAX_ADDRESSES_PER_NAME = 128
 """Maximum number of addresses kept for one name. A join does not need more than the first few."""
-CONCURRENCY = 8
-"""Number of seeds that one join resolves concurrently."""
 
 _lookups: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("lookups")
+
+
+class Lookup(NamedTuple):
+    """A seed's addresses, or the reason why it has none."""
+
+    addresses: tuple[Address, ...]
+    error: str = ""
 
 
 async def resolve(host: str, port: int) -> list[Address]:
@@ -48,29 +53,13 @@ async def resolve(host: str, port: int) -> list[Address]:
     return sorted(addresses, key=lambda address: ":" in address.host)[:MAX_ADDRESSES_PER_NAME]
 
 
-async def resolve_all(
-    seeds: Sequence[str], default_port: int
-) -> tuple[dict[str, tuple[Address, ...]], list[str]]:
-    """Resolve `seeds`; return the addresses by seed, and an error message for each seed that failed."""
-    found: list[list[Address] | str] = [[] for _ in seeds]
-    limiter = trio.Semaphore(CONCURRENCY)
-
-    async def look_up(index: int, text: str) -> None:
-        async with limiter:
-            try:
-                seed = parse_seed(text, default_port)
-                found[index] = await resolve(seed.host, seed.port)
-            except (OSError, ValueError) as error:
-                found[index] = f"Failed to resolve {text}: {error}"
-
-    async with trio.open_nursery() as nursery:
-        for index, text in enumerate(seeds):
-            nursery.start_soon(look_up, index, text)
-    errors = [outcome for outcome in found if isinstance(outcome, str)]
-    resolved = {
-        seed: tuple(outcome) for seed, outcome in zip(seeds, found, strict=True) if isinstance(outcome, list)
-    }
-    return resolved, errors
+async def resolve_seed(text: str, default_port: int) -> Lookup:
+    """Resolve the seed `text`, which has the form ``[nodename/]host[:port]``."""
+    try:
+        seed = parse_seed(text, default_port)
+        return Lookup(tuple(await resolve(seed.host, seed.port)))
+    except (OSError, ValueError) as error:
+        return Lookup((), f"Failed to resolve {text}: {error}")
 
 
 _Found = list[tuple[int, int, int, str, tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]]]

@@ -14,7 +14,7 @@ A push/pull can be many megabytes long, so three measures keep it from delaying 
 """
 
 import errno
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import NamedTuple, Protocol, TypeVar
@@ -24,6 +24,7 @@ import trio
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
+from gossip.agent.node.own_address import OwnAddress
 from gossip.agent.node.transport import Transport, connect
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.local_state import OwnState
@@ -63,6 +64,7 @@ class StreamHost(Protocol):
     """The part of the driver's interface that `Streams` uses to serve incoming streams."""
 
     node: SerfNode
+    own_address: OwnAddress
 
     def now(self) -> float:
         """Return the monotonic time in seconds."""
@@ -111,12 +113,12 @@ class Streams:
         self,
         to: Address,
         message: bytes | Callable[[], OwnState],
-        on_accept: Callable[[], None] = lambda: None,
+        on_accept: Callable[[str], Awaitable[None]] | None = None,
     ) -> StreamMessage:
         """Send `message` to `to` and return the reply.
 
         `message` is either encoded bytes or, for a push/pull, a function that returns this node's state.
-        `on_accept` is called once the TCP connection is established, even if the peer never replies.
+        `on_accept` gets the local IP address once the connection is established, before the state is taken.
 
         Raises:
             OSError: the connection could not be opened, or was lost.
@@ -126,13 +128,14 @@ class Streams:
         slot = ConnectionSlot(f"to {to.host}", 0.0)
         try:
             with trio.fail_after(self._timeout):
-                if isinstance(message, bytes):
-                    sealed = self._envelope.stream(message, reply=False)
-                else:
-                    async with self._state_lock.of(slot.source):
-                        sealed = await self._seal(message, slot, reply=False)
                 async with await connect(to) as stream:
-                    on_accept()
+                    if on_accept is not None:
+                        await on_accept(_local_host(stream))
+                    if isinstance(message, bytes):
+                        sealed = self._envelope.stream(message, reply=False)
+                    else:
+                        async with self._state_lock.of(slot.source):
+                            sealed = await self._seal(message, slot, reply=False)
                     try:
                         await stream.send_all(sealed)
                         reply = await self._read(stream, slot, self._envelope.reader(reply=True))
@@ -191,6 +194,7 @@ class Streams:
                 # in our memory.
                 held = slot.held
                 is_join = message.join
+                host.own_address.contacted(message, _local_host(stream))
                 async with self._state_lock.of(slot.source):  # encode and merge one state at a time
                     answer = await self._seal(lambda: host.node.own_state(join=is_join), slot, reply=True)
                     try:
@@ -305,6 +309,10 @@ def _next_event(reader: StreamReader) -> tuple[StreamMessage | None, str]:
         return reader.next_event(), ""
     except RemoteProtocolError as error:
         return None, str(error)
+
+
+def _local_host(stream: trio.SocketStream) -> str:
+    return str(stream.socket.getsockname()[0]).removeprefix("::ffff:")
 
 
 def _peer_of(stream: trio.SocketStream) -> Address | None:

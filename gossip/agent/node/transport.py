@@ -15,11 +15,13 @@ import logging
 import os
 import socket
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 
 import trio
 from msgspec import Struct
 
 from gossip.agent.close_on_fork import close_on_fork
+from gossip.agent.config.endpoint import EVERYWHERE
 from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError, os_reason
 from gossip.wire.address import Address
@@ -61,14 +63,15 @@ class SocketCounters(Struct):
 class Transport:
     """The pair of gossip sockets. Create it with `open_transport`, and close it when the agent stops."""
 
-    def __init__(self, udp: socket.socket, listener: socket.socket) -> None:
+    def __init__(self, udp: socket.socket, listener: socket.socket, host: str = "") -> None:
+        """`host` is the configured address, if the sockets are bound to another spelling of it."""
         self._udp = udp
         self._listener = trio.socket.from_stdlib_socket(listener)
         close_on_fork(self._udp)
         close_on_fork(self._listener)
         self._is_ipv6 = udp.family == socket.AF_INET6
         name = udp.getsockname()
-        self.address = Address(name[0], name[1])
+        self.address = Address(host or name[0], name[1])
         self.traffic = SocketCounters()
         self._complaints = LogRateLimiter()
 
@@ -157,14 +160,23 @@ class Transport:
 def open_transport(host: str, port: int) -> Transport:
     """Bind a TCP listener and a UDP socket to the IP address `host` and `port`. Port 0 picks a free port.
 
+    As in Go, both 0.0.0.0 and :: cover IPv4 and IPv6.
+
     Raises:
         StartError: the address is in use, does not belong to this machine, or needs privileges.
     """
+    if host == EVERYWHERE:
+        with suppress(StartError):  # the kernel may have no IPv6, and any other error recurs below
+            return Transport(*_bind_with_retries("::", port), host)
+    return Transport(*_bind_with_retries(host, port))
+
+
+def _bind_with_retries(host: str, port: int) -> tuple[socket.socket, socket.socket]:
     attempts = PORT_ATTEMPTS if port == 0 else 1
     while True:
         attempts -= 1
         try:
-            return Transport(*_bind_pair(host, port))
+            return _bind_pair(host, port)
         except StartError:
             if not attempts:
                 raise

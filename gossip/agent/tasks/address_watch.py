@@ -10,24 +10,16 @@ an empty network namespace after its main container restarts.
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.node.advertise import sources_towards
-from gossip.agent.node.interfaces import (
-    UNSPECIFIED,
-    Row,
-    choose_address,
-    default_interface,
-    interface_addresses,
-    is_choice,
-)
+from gossip.agent.node.advertise import guess_address, is_ipv6
+from gossip.agent.node.interfaces import UNSPECIFIED, Row, default_interface, interface_addresses
 from gossip.agent.tasks.address_events import AddressEvents
-from gossip.errors import LocalProtocolError, StartError
-from gossip.wire.address import Address, pack_mapped_address
+from gossip.errors import StartError
+from gossip.wire.address import Address
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -61,86 +53,54 @@ async def watch_address(
     Three kinds of address are not watched: one set with ``--advertise`` (it may belong to a router), a
     loopback address that the agent is bound to, and one that no interface had at startup.
     """
-    advertised, bound = agent.driver.node.members()[0].address, agent.driver.transport.address.host
     if agent.config.advertise:
         return
-    watched = _WatchedAddress(advertised.host, addresses(), may_move=bound in UNSPECIFIED, ipv6=":" in bound)
-    awaits_interface = watched.is_loopback and watched.may_move
-    if not (watched.is_known or awaits_interface):
+    own_address = agent.driver.own_address
+    may_move = agent.driver.transport.address.host in UNSPECIFIED
+    present = list(addresses())
+    watched = _WatchedAddress(own_address.current.host, present, may_move=may_move)
+    if not (watched.is_known or may_move):
         return
-    seeds = _Seeds(agent) if watched.may_move else None
     missed = 0
-    while True:
+    while missed < MISSED_CHECKS or not watched.is_lost(missed):
         await trio.sleep(WATCH_INTERVAL)
+        if own_address.current.host != watched.host:
+            watched, missed = _WatchedAddress(own_address.current.host, present, may_move=may_move), 0
         try:
             present = list(addresses())
         except OSError:  # out of file descriptors, which says nothing about the address
             continue
-        if seeds is not None and (new := await seeds.better(advertised.host, present, ipv6=watched.ipv6)):
-            advertised = _move(agent, advertised, new)
-            watched = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6)
         missed = 0 if watched.is_in(present) else missed + 1
-        awaits_seeds = seeds is not None and seeds.are_pending(present, ipv6=watched.ipv6)
-        if not missed and not awaits_seeds:
+        if not missed:
             await wait_for_change()
-        if missed < MISSED_CHECKS:
-            continue
-        if new := watched.other(present):
-            advertised = _move(agent, advertised, new)
-            watched, missed = _WatchedAddress(new, present, may_move=True, ipv6=watched.ipv6), 0
-        elif watched.is_lost(missed):
-            break
+        elif missed >= MISSED_CHECKS and (new := watched.other(present)):
+            previous = own_address.current
+            fields = {"addr": Address(new, previous.port), "previous": previous}
+            log.warning("address changed: announcing the new one", extra=fields)
+            own_address.move(new)
+            missed = 0
     log.error(
-        "address lost: stopping so that a supervisor can restart the agent", extra={"addr": advertised.host}
+        "address lost: stopping so that a supervisor can restart the agent", extra={"addr": watched.host}
     )
-    agent.stop_reason = f"no network interface has its address {advertised.host} any more"
+    agent.stop_reason = f"no network interface has its address {watched.host} any more"
     agent.stop(EXIT_MOVED)
-
-
-class _Seeds:
-    """Corrects the advertised address, which was only a guess if no seed could be resolved at startup."""
-
-    def __init__(self, agent: "Agent") -> None:
-        self._names = (*agent.config.start_join, *agent.config.retry_join)
-        self._port = agent.driver.transport.address.port
-        self._checks = 0
-
-    def are_pending(self, present: list[Row], *, ipv6: bool) -> bool:
-        """Return whether the seeds could still change the choice among the `present` addresses."""
-        return bool(self._names) and is_choice(present, ipv6=ipv6)
-
-    async def better(self, advertised: str, present: list[Row], *, ipv6: bool) -> str:
-        """Return the local address that routes to the seeds if it differs from `advertised`, otherwise "".
-
-        The seeds are resolved at doubling intervals until one of them has an address.
-        """
-        self._checks += 1
-        if self._checks.bit_count() > 1 or not self.are_pending(present, ipv6=ipv6):
-            return ""
-        towards = await sources_towards(self._names, self._port)
-        if not towards:
-            return ""
-        self._names = ()
-        best = choose_address(present, ipv6=ipv6, towards=towards)
-        return best if best in towards and advertised not in towards else ""
 
 
 class _WatchedAddress:
     """The advertised address, and the machine's other addresses at the time it was chosen."""
 
-    def __init__(self, host: str, present: Iterable[Row], *, may_move: bool, ipv6: bool) -> None:
+    def __init__(self, host: str, present: Iterable[Row], *, may_move: bool) -> None:
         rows = list(present)
         self.may_move = may_move
-        self.ipv6 = ipv6
         self.is_loopback = ip_address(host).is_loopback
         self.is_known = not self.is_loopback and any(address == host for _, address in rows)
-        self._host = host
+        self.host = host
         self._before = {address for _, address in rows}
         self._interfaces = {name for name, address in rows if address == host and not self.is_loopback}
 
     def is_in(self, present: Iterable[Row]) -> bool:
         """Return whether peers can reach the agent. Loopback does not count, as it is only a fallback."""
-        return not self.is_loopback and any(address == self._host for _, address in present)
+        return not self.is_loopback and any(address == self.host for _, address in present)
 
     def other(self, present: Iterable[Row]) -> str:
         """Return a replacement address to advertise, or "" if there is none.
@@ -151,8 +111,11 @@ class _WatchedAddress:
         if not self.may_move:
             return ""
         rows = [row for row in present if row[0] in self._interfaces or row[1] not in self._before]
+        ipv6 = is_ipv6(self.host)
+        if not self.is_loopback:  # the peers may have only this family
+            rows = [row for row in rows if is_ipv6(row[1]) == ipv6]
         try:
-            host = choose_address(rows, ipv6=self.ipv6, default=default_interface(ipv6=self.ipv6))
+            host = guess_address(rows, ipv6=ipv6, default=default_interface(ipv6=ipv6))
         except StartError:
             return ""
         return "" if ip_address(host).is_loopback else host
@@ -160,15 +123,3 @@ class _WatchedAddress:
     def is_lost(self, missed: int) -> bool:
         """Return whether to give up after `missed` consecutive checks."""
         return not self.is_loopback and (not self.may_move or missed >= MAX_CHECKS_WITHOUT_ADDRESS)
-
-
-def _move(agent: "Agent", advertised: Address, host: str) -> Address:
-    """Advertise `host` as the agent's new address, and return the full address."""
-    new_address = Address(host, advertised.port)
-    log.warning(
-        "address changed: announcing the new one", extra={"addr": new_address, "previous": advertised}
-    )
-    agent.driver.destinations.move(new_address)
-    with suppress(LocalProtocolError):  # the agent is leaving, so peers no longer need its address
-        agent.driver.apply(lambda node, now: node.move(pack_mapped_address(host), now))
-    return new_address

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect
 from gossip.serf.queries import QueryRequest
@@ -39,9 +40,18 @@ class NameConflictVote:
         for effect in effects:
             if not isinstance(effect, NameConflict) or effect.name != self._agent.driver.node.name:
                 continue
+            if self._is_own(effect.theirs):
+                continue
             if not self._is_voting and not self._agent.is_leaving:
                 self._is_voting = True
                 self._nursery.start_soon(self._vote, effect)
+
+    def _is_own(self, address: Address) -> bool:
+        """Return whether this agent itself responds at `address`, which its previous run may have used."""
+        bound = self._agent.driver.transport.address
+        if bound.host not in UNSPECIFIED or address.port != bound.port:
+            return False
+        return source_towards(address) == address.host
 
     async def _vote(self, conflict: NameConflict) -> None:
         driver = self._agent.driver
@@ -67,7 +77,11 @@ class NameConflictVote:
         if is_won:
             log.warning("name conflict won: keeping the name", extra=extra)
             return
-        log.error("name conflict lost: stopping; give this agent a unique name", extra=extra)
+        if self._agent.rename is None:
+            log.error("name conflict lost: stopping; give this agent a unique name", extra=extra)
+        else:
+            extra["new_name"] = self._agent.rename()
+            log.warning("name conflict lost: restarting under a new name", extra=extra)
         self._agent.abort(f"the member at {conflict.theirs} has the same name: choose a unique node_name")
 
 

@@ -60,7 +60,8 @@ def report_start(agent: "Agent") -> None:
             "gossip is not encrypted: anyone who can reach this address can join and forge members",
             extra={"bind": driver.transport.address, "remedy": "--encrypt-file"},
         )
-    if driver.transport.address.host in UNSPECIFIED and _is_loopback(me.address.host):
+    has_seeds = config.start_join or config.retry_join  # a join can also choose a public address
+    if driver.transport.address.host in UNSPECIFIED and _is_loopback(me.address.host) and not has_seeds:
         log.warning("no private address found: only this machine can reach the agent (use --advertise)")
     if ":" in me.address.host and ip_address(me.address.host).is_link_local:
         log.warning(
@@ -92,7 +93,8 @@ def _is_loopback(host: str) -> bool:
 
 async def join_at_start(agent: "Agent") -> None:
     """Join the configured seeds and report readiness. Stop the agent if it cannot join."""
-    config = agent.config
+    config, joins = agent.config, agent.driver.outgoing.joins
+    joins.replays_when_alone = config.replay_on_join
     if config.start_join:
         result = await agent.driver.join(config.start_join, replay=config.replay_on_join)
         for error in result.errors:
@@ -105,6 +107,7 @@ async def join_at_start(agent: "Agent") -> None:
             return
         log.info("joined", extra={"contacted": result.contacted})
     if config.retry_join and not agent.is_leaving:
+        joins.watch(config.retry_join)
         retries = RetryJoin(agent)
         agent.driver.observers.append(retries.observe)
         agent.driver.apply(

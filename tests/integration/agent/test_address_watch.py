@@ -2,14 +2,18 @@
 
 import errno
 from functools import partial
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 import trio
 import trio.testing
 
+from gossip.agent.node.egress_filter import EgressFilter
+from gossip.agent.node.own_address import OwnAddress
 from gossip.agent.tasks.address_watch import EXIT_MOVED, MAX_CHECKS_WITHOUT_ADDRESS, watch_address
-from gossip.errors import LocalProtocolError
+from gossip.serf.config import SerfConfig
+from gossip.serf.node import LocalMember, SerfNode
 from gossip.wire.address import Address, pack_mapped_address
 
 HERE = [("lo", "127.0.0.1"), ("eth0", "10.0.0.1")]
@@ -24,20 +28,20 @@ class StoppableAgent:
     """The parts of an agent that `watch_address` uses."""
 
     def __init__(self, host="10.0.0.1", advertise="", bound="10.0.0.1"):
-        self.address = Address(host, 7946)
         self.moves = []
+        me = LocalMember("a", pack_mapped_address(host), 7946)
+        self.node = SerfNode(SerfConfig(), me, rng=Random(0), now=0.0)
+        self.destinations = EgressFilter(Address(bound, 7946), Address(host, 7946))
         self.driver = SimpleNamespace(
-            node=SimpleNamespace(
-                members=lambda: [SimpleNamespace(address=self.address)],
-                move=lambda addr, now: self.moves.append(addr),
-            ),
+            own_address=OwnAddress(self.node, self.apply, self.destinations, is_guessed=True),
             transport=SimpleNamespace(address=Address(bound, 7946)),
-            destinations=SimpleNamespace(move=lambda address: self.judged.append(str(address))),
-            apply=lambda command: command(self.driver.node, 0.0),
         )
-        self.judged = []
-        self.config = SimpleNamespace(advertise=advertise, start_join=(), retry_join=())
+        self.config = SimpleNamespace(advertise=advertise)
         self.exit_code = None
+
+    def apply(self, command):
+        command(self.node, 0.0)
+        self.moves.append(self.node.members()[0].alive.addr)
 
     def stop(self, exit_code):
         self.exit_code = exit_code
@@ -128,7 +132,7 @@ async def test_agent_bound_to_all_addresses_advertises_its_new_address(answers, 
     with pytest.raises(EndOfTestError):
         await watch_address(agent, address_sequence(*answers))
     assert agent.moves == [pack_mapped_address(host) for host in moves]
-    assert agent.judged == [f"{host}:7946" for host in moves]
+    assert agent.destinations.is_own(agent.driver.own_address.current)
     assert agent.exit_code is None
 
 
@@ -139,7 +143,7 @@ async def test_new_address_is_advertised_within_five_seconds(autojump_clock):
     assert trio.current_time() <= 5.0
 
 
-@pytest.mark.parametrize("bridge", [[], BRIDGE])
+@pytest.mark.parametrize("bridge", [[], BRIDGE, [("eth0", "fd00::1")]])
 async def test_an_agent_without_any_other_address_stops_after_ten_seconds(bridge, autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
     await watch_address(agent, address_sequence(HERE + bridge, *[GONE + bridge] * MAX_CHECKS_WITHOUT_ADDRESS))
@@ -158,10 +162,18 @@ async def test_agent_started_with_only_loopback_advertises_the_first_new_address
 
 async def test_leaving_agent_ignores_an_address_change(autojump_clock):
     agent = StoppableAgent(bound=EVERYWHERE)
-
-    def leaving(_addr, _now):
-        raise LocalProtocolError("the node is leaving")
-
-    agent.driver.node.move = leaving
+    agent.node.finish_leave(0.0)
     with pytest.raises(EndOfTestError):
         await watch_address(agent, address_sequence(HERE, *[ELSEWHERE] * 5))
+    assert agent.moves == []
+
+
+async def test_address_that_a_join_has_chosen_is_watched(autojump_clock):
+    agent = StoppableAgent(host="172.17.0.1", bound=EVERYWHERE)
+
+    async def join():
+        agent.driver.own_address.move("10.0.0.1")
+
+    with pytest.raises(EndOfTestError):
+        await watch_address(agent, address_sequence(*[HERE + BRIDGE] * 2, *[ELSEWHERE + BRIDGE] * 3), join)
+    assert agent.driver.own_address.current.host == "10.0.0.9"

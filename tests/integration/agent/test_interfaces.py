@@ -1,4 +1,4 @@
-"""Listing network interfaces and choosing the address to advertise."""
+"""Listing network interfaces and choosing the address to bind to."""
 
 from ipaddress import ip_address
 
@@ -8,9 +8,7 @@ from gossip.agent.node import interfaces
 from gossip.agent.node.interfaces import (
     address_of_interface,
     check_interface,
-    choose_address,
     interface_addresses,
-    is_choice,
     source_towards,
 )
 from gossip.errors import StartError
@@ -32,38 +30,6 @@ def test_interface_list_has_loopback_and_only_valid_addresses():
     found = interface_addresses()
     assert ("lo", "127.0.0.1") in found
     assert all(ip_address(address) for _, address in found)
-
-
-def test_the_first_private_address_is_advertised():
-    assert choose_address([row for row in MACHINE if row[0] != "eth0"], ipv6=False) == "10.1.2.3"
-    assert choose_address(MACHINE, ipv6=True) == "fd00::7"
-
-
-def test_loopback_is_the_fallback_without_a_private_address():
-    assert choose_address([("eth1", "8.8.8.8"), ("lo", "127.0.0.1")], ipv6=False) == "127.0.0.1"
-
-
-def test_without_any_address_the_error_says_what_to_do():
-    with pytest.raises(StartError, match=r"no private address found \(use --advertise\)"):
-        choose_address([("eth1", "fe80::1")], ipv6=True)
-
-
-def test_route_to_members_outranks_default_route_and_interface_order():
-    machine = [("docker0", "172.17.0.1"), ("eth1", "10.1.2.3"), ("eth2", "10.9.9.9"), ("eth3", "8.8.8.8")]
-    assert choose_address(machine, ipv6=False) == "172.17.0.1"
-    assert choose_address(machine, ipv6=False, default="eth1") == "10.1.2.3"
-    assert choose_address(machine, ipv6=False, default="eth1", towards={"10.9.9.9"}) == "10.9.9.9"
-    assert choose_address(machine, ipv6=False, default="eth1", towards={"8.8.8.8"}) == "8.8.8.8"
-    assert choose_address(machine, ipv6=False, default="eth3", towards={"127.0.0.1"}) == "172.17.0.1"
-
-
-def test_carrier_grade_nat_address_is_private():
-    assert choose_address([("lo", "127.0.0.1"), ("eth0", "100.64.3.2")], ipv6=False) == "100.64.3.2"
-
-
-def test_one_private_address_leaves_no_choice():
-    assert not is_choice([("lo", "127.0.0.1"), ("eth0", "10.0.0.1"), ("eth0", "fd00::1")], ipv6=False)
-    assert is_choice([("eth0", "10.0.0.1"), ("eth1", "10.0.1.1")], ipv6=False)
 
 
 def test_route_lookup_sends_no_packets():

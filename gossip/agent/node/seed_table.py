@@ -1,0 +1,121 @@
+"""What the agent knows about its seeds' addresses, and which of them to contact next. Pure.
+
+The protocol core contacts the seeds only while it misses a member or a seed. But a name can gain addresses
+while nothing is missing: when hosts boot, it may resolve only to nearby containers, so that several groups
+form. The agent therefore checks its seeds periodically, and contacts the addresses that no live member has.
+"""
+
+from collections.abc import Container, Iterable, Sequence
+from enum import Enum, auto
+from ipaddress import ip_address
+from math import inf
+from typing import NamedTuple
+
+from gossip.agent.config.endpoint import parse_seed
+from gossip.serf.seeds import MAX_SEEDS
+from gossip.wire.address import Address
+
+CHECK_INTERVAL = 5.0
+"""Seconds between two rounds of checks."""
+CHECKS_PER_ROUND = 3
+"""Average number of members that resolve the seeds in each round, regardless of the cluster size."""
+CONTACTS_PER_CHECK = 3
+"""Maximum number of one seed's addresses that a check contacts."""
+RESPONSE_LIFETIME = 20.0
+"""Seconds before an address that has responded is contacted again. A virtual IP may lead to another group."""
+SILENT_AFTER = 10.0
+"""Seconds for which contacts must have gone without a response before an address counts as silent."""
+SILENCE_LIFETIME = 60.0
+"""Seconds after the latest contact for which an address still counts as silent."""
+
+
+class Outcome(Enum):
+    """How a contact has ended."""
+
+    JOINED = auto()
+    REJECTED = auto()
+    """The network works, but no agent listens at the address, or the agent has rejected this one."""
+    SILENT = auto()
+
+
+class _Contacts(NamedTuple):
+    """The latest contacts with one address that have had the same outcome."""
+
+    outcome: Outcome
+    first_at: float
+    last_at: float
+
+
+def check_probability(alive: int) -> float:
+    """Return the probability that one of `alive` members checks its seeds in a round."""
+    return CHECKS_PER_ROUND / max(alive, CHECKS_PER_ROUND)
+
+
+def _is_name(seed: str) -> bool:
+    try:
+        ip_address(parse_seed(seed, 0).host)
+    except ValueError:
+        return True
+    return False
+
+
+class SeedTable:
+    """The seeds of one agent, their latest addresses, and the results of contacting those."""
+
+    def __init__(self) -> None:
+        self._addresses: dict[str, Sequence[Address]] = {}
+        self._contacts: dict[Address, _Contacts] = {}
+
+    @property
+    def seeds(self) -> list[str]:
+        """The seeds, oldest first."""
+        return list(self._addresses)
+
+    def remember(self, seeds: Iterable[str]) -> None:
+        """Add `seeds`. Beyond `MAX_SEEDS`, new seeds are ignored, so that the configured ones stay."""
+        for seed in seeds:
+            if len(self._addresses) < MAX_SEEDS:
+                self._addresses.setdefault(seed, ())
+
+    def resolved(self, seed: str, addresses: Sequence[Address]) -> None:
+        """Store the result of a lookup, and forget the addresses that no seed has any more."""
+        if seed in self._addresses:
+            self._addresses[seed] = addresses
+        current = {address for found in self._addresses.values() for address in found}
+        self._contacts = {to: contacts for to, contacts in self._contacts.items() if to in current}
+
+    def contacted(self, to: Address, outcome: Outcome, now: float) -> None:
+        """Record how a contact with `to` has ended."""
+        earlier = self._contacts.get(to)
+        first_at = earlier.first_at if earlier and earlier.outcome is outcome else now
+        self._contacts[to] = _Contacts(outcome, first_at, now)
+
+    def to_check(self, *, is_alone: bool) -> list[str]:
+        """Return the seeds for a periodic check.
+
+        An IP address cannot change, so the core's contacts suffice. An agent without peers checks it anyway,
+        because the core's next attempt may be waiting for another seed.
+        """
+        return [seed for seed in self._addresses if is_alone or _is_name(seed)]
+
+    def to_contact(self, found: Iterable[Address], skipped: Container[Address], now: float) -> list[Address]:
+        """Return which of a seed's addresses to contact now. Those that were never tried come first."""
+        due = [to for to in found if to not in skipped and self._due_at(to) <= now]
+        return sorted(due, key=self._due_at)[:CONTACTS_PER_CHECK]
+
+    def silent(self, seed: str, now: float) -> list[Address]:
+        """Return the addresses of `seed` that neither accept nor refuse connections."""
+        return [to for to in self._addresses.get(seed, ()) if self._is_silent(to, now)]
+
+    def _is_silent(self, to: Address, now: float) -> bool:
+        contacts = self._contacts.get(to)
+        if contacts is None or contacts.outcome is not Outcome.SILENT:
+            return False
+        has_lasted = contacts.last_at - contacts.first_at >= SILENT_AFTER
+        return has_lasted and now - contacts.last_at <= SILENCE_LIFETIME
+
+    def _due_at(self, to: Address) -> float:
+        contacts = self._contacts.get(to)
+        if contacts is None:
+            return -inf
+        return contacts.last_at + (RESPONSE_LIFETIME if contacts.outcome is Outcome.JOINED else 0.0)
