@@ -455,17 +455,18 @@ class Agent:
         log.info("leaving gracefully", extra={"member": self.name})
         notify(STOPPING, self.environ)
         timeout = self.config.leave_timeout
-        with trio.move_on_after(timeout) as scope:
-            await self._run_leave_stages()
-        if scope.cancelled_caught:
+        await self._run_leave_stages(timeout)
+        if not self.driver.leave_finished.is_set():
             log.warning("leave timed out: stopping anyway", extra={"after": Seconds(timeout)})
         self._left.set()
         if self._stops_when_left:
             self.stop()
 
-    async def _run_leave_stages(self) -> None:
+    async def _run_leave_stages(self, timeout: float) -> None:
+        """Drain, and then leave. The leave message is sent even if the drain has used all of `timeout`."""
         driver = self.driver
-        drain = LeaveDrain(driver, self.queries, self.config.leave_timeout)
+        deadline = trio.current_time() + timeout
+        drain = LeaveDrain(driver, self.queries, timeout)
         driver.apply(lambda node, now: node.begin_leave(now))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._run_and_log_errors, drain.wait)
@@ -475,8 +476,9 @@ class Agent:
                     await self._run_and_log_errors(self.before_finish_leave)
         left_at = trio.current_time()
         driver.apply(lambda node, now: node.finish_leave(now))
-        await driver.leave_finished.wait()
-        await drain.wait_scripts(left_at)
+        with trio.move_on_at(deadline):
+            await driver.leave_finished.wait()
+            await drain.wait_scripts(left_at)
 
     async def _run_and_log_errors(self, drain: Callable[[], Awaitable[None]]) -> None:
         try:

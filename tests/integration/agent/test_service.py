@@ -13,8 +13,7 @@ import pytest
 import trio
 
 from gossip.agent import service, startup, supervise
-from gossip.agent.config.settings import AgentConfig
-from gossip.agent.leave_drain import BUDGET
+from gossip.agent.config.settings import LEAVE_TIMEOUT, AgentConfig
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node import join as joining
 from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
@@ -311,7 +310,7 @@ async def test_leave_stays_within_its_budget_despite_a_slow_drain(autojump_clock
         a.before_finish_leave = trio.sleep_forever
         start = trio.current_time()
         await a.leave()
-        assert trio.current_time() - start <= BUDGET
+        assert trio.current_time() <= start + LEAVE_TIMEOUT
         assert a.driver.leave_finished.is_set()
 
 
