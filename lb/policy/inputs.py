@@ -22,7 +22,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     probe_interval: float
     last_heard: float  # time of the last valid message from a known, unsuspected member, or -inf
     others_alive: int  # other members that are alive or suspect
-    others_lost: int = 0  # other members that failed within `reconciler.RECENT_FAILURE_TIME`
+    others_lost: int = 0  # failed members that may be behind a partition: `lb.policy.partition`
     # (failed, left or suspect member, its agent's host) -> the live member that now has the agent's address
     successors: Mapping[tuple[str, str], str] = {}
     healths: HealthByServer = {}  # health check results
@@ -51,10 +51,20 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
 
     @property
     def is_minority(self) -> bool:
-        """Whether this node is alone, or more members failed recently than remain (this node included).
+        """Whether this node is alone, or has lost more members than remain (this node included).
 
         Being alone must count by itself, because failures are forgotten after a while and a load balancer
         that has just started has seen none. Otherwise, a deploy that such a load balancer cannot see would
         make it remove each server that restarts.
         """
         return self.others_lost > self.others_alive + 1 or not self.others_alive
+
+    @property
+    def may_be_cut_off(self) -> bool:
+        """Whether this node is in the minority, or the health checks suggest that it soon will be.
+
+        The health checks notice a partition at once, whereas gossip declares the members failed one by one.
+        """
+        hosts = {member for member, _, _ in self.healths}
+        reachable = {member for (member, _, _), health in self.healths.items() if health is not Health.DOWN}
+        return self.is_minority or len(hosts - reachable) > len(reachable) + 1

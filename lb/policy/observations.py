@@ -100,7 +100,7 @@ class MemberReader:
         is_relevant = False
         for effect in effects:
             if isinstance(effect, MemberFailed):
-                observations.append(replace(self.observe(effect.member), said_by=_reporters(effect.evidence)))
+                observations.append(_with_evidence(self.observe(effect.member), effect.evidence))
             elif isinstance(effect, MEMBER_EVENTS):
                 observations.append(self.observe(effect.member))
             elif isinstance(effect, MemberReaped):
@@ -138,6 +138,13 @@ def events_to_keep(effects: Iterable[Effect]) -> list[Effect]:
 def fact_of(member: SerfMember) -> MemberFact:
     """Return the fields of `member` that the policy uses."""
     return MemberFact(member.name, member.status, member.address.host, member.tags)
+
+
+def _with_evidence(observation: MemberObservation, evidence: Evidence) -> MemberObservation:
+    reporters, probe = _reporters(evidence), evidence.probe
+    # Without a probe of its own, this node has the failure from others. A nack is a relay's failed probe.
+    has_second_opinion = probe is None or bool(probe.nacked) or len(reporters) > 1
+    return replace(observation, said_by=reporters, has_second_opinion=has_second_opinion)
 
 
 def _reporters(evidence: Evidence) -> tuple[str, ...]:

@@ -22,13 +22,14 @@ from gossip.serf.effects import Effect, MemberJoined, MemberReaped, MemberUpdate
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
-from lb.policy.decision import Decision, Note, PlanStep, PolicyPhase, PolicyState
+from lb.policy.decision import Decision, Note, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.dry_run import Forecast, forecast
 from lb.policy.health import HealthByServer
 from lb.policy.holds import HeldServers
 from lb.policy.inputs import PolicyInputs
 from lb.policy.members import MemberState
 from lb.policy.observations import MEMBER_EVENTS, MemberReader
+from lb.policy.partition import UnexplainedFailures
 from lb.policy.plan import (
     MappedName,
     Plan,
@@ -46,8 +47,6 @@ from lb.policy.view import Servers
 
 RESYNC_INTERVAL = 30.0
 """Seconds between full scans of the member list, which make up for any missed event."""
-RECENT_FAILURE_TIME = 300.0
-"""Seconds for which a failed member counts towards `PolicyInputs.is_minority`."""
 UNSEEN_HOLD_TIME = 60.0
 """Seconds after the start for which a held server stays disabled unless gossip mentions its member."""
 
@@ -89,6 +88,7 @@ class Reconciler:
         "_began",
         "_candidate",
         "_causes",
+        "_failures",
         "_members",
         "_node",
         "_planner",
@@ -127,6 +127,7 @@ class Reconciler:
         self._static_servers: Mapping[str, int] = {}
         self._registrations: tuple[Registration, ...] = ()
         self._members: dict[str, MemberState] = {}
+        self._failures = UnexplainedFailures()
         self._reported = ReportedCauses()
         self._causes: Mapping[ServerKey, Sequence[Exclusion]] = {}
         self._snapshot: PolicySnapshot | None = None  # every change resets it
@@ -251,9 +252,11 @@ class Reconciler:
             if isinstance(effect, NameConflict):
                 self._servers.note_name_conflict(effect.name, now)
             elif isinstance(effect, MemberReaped):
+                self._failures.forget(effect.member.name)
                 self._members.pop(effect.member.name, None)
                 self._snapshot = None
             elif isinstance(effect, MEMBER_EVENTS):
+                self._count_failures(effect.member)
                 member = self._members[effect.member.name] = self._reader.state_of(effect.member)
                 self._snapshot = None
                 if isinstance(effect, MemberJoined | MemberUpdated):
@@ -262,6 +265,14 @@ class Reconciler:
         if observations:
             self._servers.observe(observations, now)
         return is_relevant
+
+    def _count_failures(self, member: SerfMember) -> None:
+        if member.status is MemberStatus.FAILED:
+            self._failures.note_failure(member.name, member.changed_at)
+        elif member.name in self._members:
+            self._failures.forget(member.name)
+        else:
+            self._failures.note_new_member()
 
     def note_release(self, member: str, backends: Collection[str], until: float) -> None:
         """Record that `member` may stop its servers in `backends`, and is expected to do so by `until`."""
@@ -333,6 +344,9 @@ class Reconciler:
             return None
         if planned is None or evaluation.planner is not self._planner:  # `reconfigure` was called meanwhile
             planned = self._planner.plan(decision.members)
+        for change in decision.changes:
+            if change.reason is Reason.FAILED:
+                self._failures.forget(change.member)
         before = self.plan
         self._use(decision.members, planned)
         return PlanStep(decision, before, self.plan)
@@ -371,9 +385,6 @@ class Reconciler:
         suspects = frozenset(node.suspects())
         alive = MemberStatus.ALIVE
         absent = [member for member in members if member.status is not alive]
-        lost = (
-            m for m in absent if m.status is MemberStatus.FAILED and now < m.changed_at + RECENT_FAILURE_TIME
-        )
         gone = [member for member in absent if member.status in (MemberStatus.FAILED, MemberStatus.LEFT)]
         gone += filter(None, map(node.member, suspects))
         return PolicyInputs(
@@ -381,7 +392,7 @@ class Reconciler:
             probe_interval=node.config.swim.probe_interval,
             last_heard=node.last_heard,
             others_alive=max(0, len(members) - len(absent) - 1),
-            others_lost=sum(1 for _ in lost),
+            others_lost=self._failures.count(now),
             successors=_successors(gone, members, suspects),
             healths=healths,
             answering=frozenset(answering),

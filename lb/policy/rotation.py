@@ -20,7 +20,7 @@ from msgspec import Struct
 from gossip.drain.holds import Hold, Kind, Phase
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import ServerKey
-from lb.policy.tracked_server import TrackedServer
+from lb.policy.tracked_server import ServerStatus, TrackedServer
 
 
 class Urgency(IntEnum):
@@ -132,7 +132,7 @@ def hold_exclusion(hold: Hold) -> Exclusion:
 
 
 def _from_gossip(server: TrackedServer) -> list[Exclusion]:
-    if not server.is_gone and server.status is not MemberStatus.LEAVING:
+    if not server.is_gone and server.status is not ServerStatus.DRAINED:
         return []
     holds = [hold_exclusion(hold) for hold in server.holds]
     if server.is_gone:

@@ -18,10 +18,17 @@ over is removed at once because a different application may respond there.
 
 **Confirming a failure.** There are two independent signals. Gossip monitors the agent, and the load
 balancer's health check monitors the server. A failed member's server is removed only if both signals agree.
-If the host refuses connections, the process is gone and there is no need to wait. If the host does not
-respond at all, a network fault could be misleading both signals, so they must agree for `CONFIRMATION_TIME`.
+How long they must agree depends on the evidence:
+
+- If the host refuses connections, the process is gone and there is no need to wait.
+- If the agent and the server became unreachable together, and another member confirms that, the host has
+  vanished. The wait is `VANISHED_TIME`, because gossip takes a returning host back within a second.
+- Otherwise the wait is `CONFIRMATION_TIME`. No agent would bring back a server that has outlived its agent,
+  and without a second opinion the fault may be this load balancer's own.
+
 No failure is confirmed while this load balancer has lost most or all other members, because it is then
-probably the one that is cut off.
+probably the one that is cut off. The exception is a server that stopped with its agent, and whose host
+refuses connections: that response shows that the network works.
 
 **Last servers.** One rule overrides the table. If fewer than `min_backends` servers of a backend are serving,
 then servers that should be drained stay in rotation until enough others are serving. These are the backend's
@@ -44,18 +51,19 @@ from enum import IntEnum, StrEnum
 from itertools import islice
 from typing import NamedTuple
 
-from gossip.serf.members import MemberStatus
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
 from lb.policy.plan import ServerKey
 from lb.policy.rotation import Cause, Urgency, exclusions_of
-from lb.policy.tracked_server import TrackedServer
+from lb.policy.tracked_server import ServerStatus, TrackedServer
 
 CONFIRMATION_TIME = {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}
 """Seconds for which each health status must last without interruption before a failed server is removed.
 
 A server without a health check has no second signal. If gossip has never mentioned its member, it is kept.
 """
+VANISHED_TIME = 0.5
+"""The confirmation time for a host that has vanished. It allows for one more health check."""
 FIRST_CHECK_TIME = 5.0
 """Seconds after which a configured server counts as healthy even without a health check result.
 
@@ -300,12 +308,22 @@ def unconfirmed_reason(server: TrackedServer, inputs: PolicyInputs) -> WaitReaso
             return WaitReason.DISPUTED
         case Health.UNKNOWN | Health.IDLE:
             return WaitReason.UNCONFIRMED
-        case Health.UNCHECKED if server.status is MemberStatus.NONE:
+        case Health.UNCHECKED if server.status is ServerStatus.UNSEEN:
             return WaitReason.UNCONFIRMED
+        case Health.REFUSED if inputs.others_alive and _stopped_with_agent(server):
+            return None
     return WaitReason.MINORITY if inputs.is_minority else None
 
 
 def removable_at(server: TrackedServer, inputs: PolicyInputs) -> float:
     """Return when a missing `server` may be removed. Its failure must currently be confirmed."""
     assert server.confirmed_since is not None, "the failure is not confirmed"
-    return server.confirmed_since + CONFIRMATION_TIME[inputs.health(server.key)]
+    health = inputs.health(server.key)
+    has_vanished = health is Health.DOWN and _stopped_with_agent(server)
+    if has_vanished and server.has_second_opinion:
+        return server.confirmed_since + VANISHED_TIME
+    return server.confirmed_since + CONFIRMATION_TIME[health]
+
+
+def _stopped_with_agent(server: TrackedServer) -> bool:
+    return server.status is ServerStatus.FAILED and not server.has_outlived_agent

@@ -44,7 +44,7 @@ from lb.policy.rules import (
     unconfirmed_reason,
 )
 from lb.policy.server_index import ServerIndex
-from lb.policy.tracked_server import MemberObservation, TrackedServer, is_on_offer
+from lb.policy.tracked_server import MemberObservation, ServerStatus, TrackedServer, is_on_offer
 from lb.policy.validation import HASH_DIGITS, is_safe_name, replaced_name
 
 POLL_INTERVAL = 0.25
@@ -140,8 +140,8 @@ class ServerSet:
             status = self._trusted_status(observation, now)
             if not self._servers.of_member(observation.member):
                 self._match_restored_servers(observation)
-            statuses = {key: observation.status_of(key, status) for key in registrations}
-            for key, server_status in statuses.items():
+            for key in registrations:
+                server_status = observation.status_of(key, status)
                 is_offered = is_on_offer(status, server_status, observation.holds.get(key, ()))
                 if is_offered and self._servers.get(key) is None:
                     self._track(key, now)
@@ -152,7 +152,7 @@ class ServerSet:
                     server.holds = observation.holds.get(server.key, ())
                 elif server.line is not None:
                     server.is_disowned |= observation.disowns(server.line)
-                if server.observe(statuses.get(server.key, status), registration, observation.said_by, now):
+                if server.observe(observation.status_of(server.key, status), registration, observation, now):
                     self._deadline = min(self._deadline, now)
                 self._servers.update(server)
 
@@ -176,7 +176,7 @@ class ServerSet:
         If a server is released repeatedly, only the first release counts.
         """
         for server in map(self._servers.get, servers):
-            if server and server.status is MemberStatus.LEAVING and server.released_until == -math.inf:
+            if server and server.status is ServerStatus.DRAINED and server.released_until == -math.inf:
                 server.released_until = until
 
     def handle_timeout(self, inputs: PolicyInputs, now: float) -> Decision | None:
@@ -236,7 +236,9 @@ class ServerSet:
     @property
     def unseen(self) -> frozenset[ServerKey]:
         """The servers from the previous run whose members gossip has not mentioned yet."""
-        return frozenset(s.key for s in _configured(self._servers.unsteady) if s.status is MemberStatus.NONE)
+        return frozenset(
+            s.key for s in _configured(self._servers.unsteady) if s.status is ServerStatus.UNSEEN
+        )
 
     @property
     def last_servers(self) -> frozenset[ServerKey]:
@@ -275,7 +277,7 @@ class ServerSet:
             for label, instance in labels.items()
             for digits in HASH_DIGITS
             for server in self._servers.of_member(replaced_name(label, digits))
-            if server.status is MemberStatus.NONE
+            if server.status is ServerStatus.UNSEEN
         ]
         for server, instance in found:
             self._servers.remove(server)
@@ -294,7 +296,7 @@ class ServerSet:
         if now >= self._name_conflicts.get(observation.member, -math.inf) + NAME_CONFLICT_MEMORY:
             return status
         if status is MemberStatus.LEAVING:
-            return next((s.status for s in self._servers.of_member(observation.member)), status)
+            return next((s.member_status for s in self._servers.of_member(observation.member)), status)
         return MemberStatus.FAILED if status is MemberStatus.LEFT else status
 
     def _reevaluate(self, inputs: PolicyInputs, now: float) -> dict[ServerKey, Cause]:
@@ -393,7 +395,7 @@ class ServerSet:
         for server in self._changing():
             line = self._admission.lines.get(server.key)
             change = Change(server.member, *self._reason(server, line), *server.key[1:])
-            said_by = () if server.status is MemberStatus.NONE else server.said_by
+            said_by = () if server.status is ServerStatus.UNSEEN else server.said_by
             health = inputs.health(server.key)
             details.append(ChangeDetails(change, said_by, now - server.changed_at, health))
             server.set_line(line, now)
@@ -407,9 +409,9 @@ class ServerSet:
         if server.key in self._replaced:
             return Reason.REPLACED, self._replaced[server.key]
         if server.is_gone:
-            return (Reason.LEFT if server.status is MemberStatus.LEFT else Reason.WITHDRAWN), ""
+            return (Reason.LEFT if server.status is ServerStatus.GONE else Reason.WITHDRAWN), ""
         if server.is_missing:
-            return (Reason.FAILED if server.status is MemberStatus.FAILED else Reason.ABSENT), ""
+            return (Reason.FAILED if server.status is ServerStatus.FAILED else Reason.ABSENT), ""
         return Reason.REPLACED, ""  # it advertised a new address, and another server took the old one
 
     def _next_wakeup(self, inputs: PolicyInputs, now: float) -> float:
@@ -509,11 +511,15 @@ def _by_backend(servers: Iterable[TrackedServer]) -> dict[str, list[TrackedServe
 
 
 def _update_failure_timers(servers: Iterable[TrackedServer], inputs: PolicyInputs, now: float) -> None:
-    """Start the timer of each server whose failure is now confirmed, and reset the timers of the others."""
-    for server in servers:
-        server.update_failure_timer(
-            now, is_confirmed=server.is_missing and unconfirmed_reason(server, inputs) is None
-        )
+    """Start the timer of each missing server whose failure is now confirmed, and reset the others."""
+    missing = [server for server in servers if server.is_missing]
+    may_be_cut_off = bool(missing) and inputs.may_be_cut_off
+    for server in missing:
+        if may_be_cut_off:
+            server.has_second_opinion = False  # the other member may be on this side of the partition
+        if inputs.health(server.key).is_up:
+            server.has_outlived_agent = True
+        server.update_failure_timer(now, is_confirmed=unconfirmed_reason(server, inputs) is None)
 
 
 def _choose_drains(
@@ -547,7 +553,7 @@ def _lines_to_keep(
 
 def _shares_process(server: TrackedServer, other: TrackedServer) -> bool:
     """Return whether one process is behind both servers, and its member has drained only `server`."""
-    return server.member == other.member and server.status is MemberStatus.LEAVING
+    return server.member == other.member and server.status is ServerStatus.DRAINED
 
 
 def _keeps_line(server: TrackedServer, inputs: PolicyInputs, now: float, shortfall: int) -> bool:

@@ -2,12 +2,36 @@
 
 import math
 from collections.abc import Mapping
+from enum import Enum, auto
 
 from msgspec import Struct
 
 from gossip.drain.holds import Hold
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import Registration, ServerKey
+
+
+class ServerStatus(Enum):
+    """What gossip says about one server."""
+
+    UNSEEN = auto()  # it is from the previous run, and gossip has not mentioned its member
+    ACTIVE = auto()
+    DRAINED = auto()  # its member is leaving, or has drained the server; it may come back
+    GONE = auto()  # its member has left, or has failed while the server was drained
+    FAILED = auto()
+
+
+_SERVER_STATUS = {
+    MemberStatus.NONE: ServerStatus.UNSEEN,
+    MemberStatus.ALIVE: ServerStatus.ACTIVE,
+    MemberStatus.LEAVING: ServerStatus.DRAINED,
+    MemberStatus.LEFT: ServerStatus.GONE,
+    MemberStatus.FAILED: ServerStatus.FAILED,
+}
+_DRAINED_SERVER_STATUS = _SERVER_STATUS | {
+    MemberStatus.ALIVE: ServerStatus.DRAINED,
+    MemberStatus.FAILED: ServerStatus.GONE,
+}
 
 
 class MemberObservation(Struct, frozen=True):
@@ -20,6 +44,7 @@ class MemberObservation(Struct, frozen=True):
     drained_backends: frozenset[str] = frozenset()  # backends in which the member has drained its own servers
     service_addresses: frozenset[tuple[str, int]] = frozenset()  # includes services without a backend here
     holds: Mapping[ServerKey, tuple[Hold, ...]] = {}  # see `lb.policy.holds.holds_by_server`
+    has_second_opinion: bool = False  # whether another member cannot reach the failed member either
 
     def disowns(self, line: Registration) -> bool:
         """Return whether the member reports that the application of `line` is no longer at that address.
@@ -32,26 +57,22 @@ class MemberObservation(Struct, frozen=True):
         )
         return is_withdrawn and (bool(line.instance) or line.address in self.service_addresses)
 
-    def status_of(self, key: ServerKey, status: MemberStatus) -> MemberStatus:
-        """Return the status of the member's server `key`, given the member's own `status`.
-
-        A server that its member has drained counts as leaving: it gets no new requests, and it may come back.
-        If the agent fails during that time, the server counts as having left, because it was not meant to get
-        requests anyway.
-        """
-        when_drained = {MemberStatus.ALIVE: MemberStatus.LEAVING, MemberStatus.FAILED: MemberStatus.LEFT}
+    def status_of(self, key: ServerKey, status: MemberStatus) -> ServerStatus:
+        """Return the status of the member's server `key`, given the member's own `status`."""
         is_drained = key[1] in self.drained_backends or key in self.holds
-        return when_drained.get(status, status) if is_drained else status
+        if is_drained and any(each.key == key for each in self.registrations):
+            return _DRAINED_SERVER_STATUS[status]
+        return _SERVER_STATUS[status]
 
 
-def is_on_offer(member_status: MemberStatus, server_status: MemberStatus, holds: tuple[Hold, ...]) -> bool:
+def is_on_offer(member_status: MemberStatus, server_status: ServerStatus, holds: tuple[Hold, ...]) -> bool:
     """Return whether a server belongs in the configuration, provided that its member advertises it.
 
     A fallback does although it is drained, because it may be needed after its host has rebooted.
     """
     if holds and all(hold.is_fallback for hold in holds):
         return member_status is MemberStatus.ALIVE
-    return server_status is MemberStatus.ALIVE
+    return server_status is ServerStatus.ACTIVE
 
 
 class TrackedServer:
@@ -64,6 +85,8 @@ class TrackedServer:
         "changed_at",
         "configured_at",
         "confirmed_since",
+        "has_outlived_agent",
+        "has_second_opinion",
         "holds",
         "is_disowned",
         "key",
@@ -79,7 +102,7 @@ class TrackedServer:
     def __init__(self, key: ServerKey, line: Registration | None, now: float) -> None:
         self.key = key
         self.member_status = MemberStatus.NONE  # NONE until gossip mentions the member
-        self.status = MemberStatus.NONE  # see `MemberObservation.status_of`
+        self.status = ServerStatus.UNSEEN
         self.registration = line  # the latest registration, or None if it was withdrawn
         self.line = line  # the configured line, or None
         # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
@@ -91,9 +114,16 @@ class TrackedServer:
         self.changed_at = now  # when the status or the registration last changed
         self.confirmed_since: float | None = None  # since when the failure has been confirmed
         self.said_by: tuple[str, ...] = ()  # the members that reported `status`
+        # These describe the current failure. See "Confirming a failure" in `lb.policy.rules`.
+        self.has_second_opinion = False
+        self.has_outlived_agent = False
 
     def observe(
-        self, status: MemberStatus, registration: Registration | None, said_by: tuple[str, ...], now: float
+        self,
+        status: ServerStatus,
+        registration: Registration | None,
+        observation: MemberObservation,
+        now: float,
     ) -> bool:
         """Record an observation made at `now`, and return whether it changed anything."""
         is_offered = is_on_offer(self.member_status, status, self.holds)
@@ -106,13 +136,15 @@ class TrackedServer:
             return False
         if status is not self.status:
             self.confirmed_since = None
+            self.has_second_opinion = observation.has_second_opinion
+            self.has_outlived_agent = False
         # A server that was never released has had no reason to stop, so its health check result still holds.
-        has_stayed = self.status is MemberStatus.LEAVING and self.released_until == -math.inf
-        was_away = self.status not in (MemberStatus.ALIVE, MemberStatus.NONE) and not has_stayed
-        if status is MemberStatus.ALIVE and was_away:
+        has_stayed = self.status is ServerStatus.DRAINED and self.released_until == -math.inf
+        was_away = self.status not in (ServerStatus.ACTIVE, ServerStatus.UNSEEN) and not has_stayed
+        if status is ServerStatus.ACTIVE and was_away:
             self.returned_at, self.released_until = now, -math.inf
         self.status, self.registration, self.changed_at = status, registration, now
-        self.said_by = said_by or (self.member,)
+        self.said_by = observation.said_by or (self.member,)
         return True
 
     @property
@@ -149,13 +181,13 @@ class TrackedServer:
     @property
     def is_gone(self) -> bool:
         """Whether the member has left or has withdrawn this server."""
-        is_withdrawn = self.status is MemberStatus.ALIVE and self.registration is None
-        return is_withdrawn or self.is_disowned or self.status is MemberStatus.LEFT
+        is_withdrawn = self.status is ServerStatus.ACTIVE and self.registration is None
+        return is_withdrawn or self.is_disowned or self.status is ServerStatus.GONE
 
     @property
     def is_missing(self) -> bool:
         """Whether the server is configured, but its member has failed or has never been seen."""
-        is_unheard = self.status in (MemberStatus.FAILED, MemberStatus.NONE)
+        is_unheard = self.status in (ServerStatus.FAILED, ServerStatus.UNSEEN)
         return self.line is not None and is_unheard and not self.is_disowned
 
     @property

@@ -59,6 +59,7 @@ class SiteActions:
             "deploy": partial(self._for_each_host, self._restart),
             "upgrade": partial(self._for_each_host, self._restart_agent),
             "replace": self._replace,
+            "succeed": self._succeed,
             "port": self._change_port,
             "switch": self._switch_application,
             "reuse": self._reuse_address,
@@ -155,6 +156,23 @@ class SiteActions:
         if old.node is None:
             self._servers.startup_delays[name] = float(startup_time)
             self._cluster.move(old, address=before.address if before else None)
+
+    def _succeed(self, name: str, successor: str, how: str, other: str = "") -> Script:
+        """Stop or kill a container, and start one with a new name. It reuses the address of `other`."""
+        old = self._host(name)
+        if how == "kill":
+            self._servers.cancel_release(old)
+            self._cluster.crash(old, machine=True)
+        else:
+            self._leave(name)
+            yield name
+        address = self._host(other).address if other else None
+        if address is not None and self._cluster.driver.at[address].node is not None:
+            address = None
+        new = self._cluster.add(successor, tags=old.tags, address=address)
+        self._cluster.set_seeds(new, self._balancers)
+        self._cluster.boot(new)
+        self._cluster.rejoin(new)
 
     def _change_port(self, name: str, port: str, late: str) -> Script:
         host = self._host(name)

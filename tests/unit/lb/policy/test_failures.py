@@ -236,6 +236,46 @@ def test_confirmation_time_restarts_when_an_unreachable_server_is_briefly_up():
     assert lb.changed == [["web-1"]]
 
 
+def vanish(lb, member):
+    lb.unreachable.add(member)
+    lb.statuses[member] = FAILED
+    lb.set.observe([MemberObservation(member, FAILED, has_second_opinion=True)], lb.now)
+    lb.poll()
+
+
+@pytest.mark.parametrize(("unreachable", "swaps"), [(1, 1), (3, 1), (4, 0)])
+def test_vanished_host_is_removed_at_once_unless_most_hosts_are_unreachable(unreachable, swaps):
+    lb = Balancer(*webs(5))
+    lb.healths = dict.fromkeys(webs(unreachable), Health.DOWN)
+    vanish(lb, "web-1")
+    lb.healths = {}  # after a partition, the servers recover one by one
+    lb.advance(1.0)
+    assert len(lb.swaps) == swaps
+
+
+def test_server_that_outlived_its_agent_gets_the_long_wait_in_that_failure_only():
+    lb = Balancer(*webs(3))
+    lb.up = set(webs(3))
+    vanish(lb, "web-1")
+    lb.up = None
+    lb.advance(SILENCE - 1.0)
+    assert lb.swaps == []
+    lb.observe("web-1", ALIVE)
+    vanish(lb, "web-1")
+    lb.advance(1.0)
+    assert lb.changed == [["web-1"]]
+
+
+def test_refused_connection_counts_in_the_minority_unless_only_gossip_is_cut_off():
+    lb = Balancer(*webs(3))
+    lb.lost, lb.up = 9, {"web-2", "web-3"}
+    lb.observe("web-1", FAILED)
+    lb.observe("web-2", FAILED)
+    lb.up = {"web-3"}
+    lb.advance(60.0)
+    assert lb.changed == [["web-1"]]
+
+
 # --- the last servers
 
 
@@ -382,11 +422,12 @@ def test_the_end_of_isolation_is_noticed_without_any_event():
 def test_balancer_in_the_minority_keeps_failed_servers():
     lb = Balancer(*webs(9))
     lb.others, lb.lost = 3, 5
+    lb.unreachable = {"web-1"}
     lb.observe("web-1", FAILED)
     lb.advance(300.0)
     assert (lb.state, lb.swaps) == ("held(minority)", [])
     lb.lost = 4  # half of a cluster is not a minority
-    lb.advance(SLOW_POLL_INTERVAL + DEBOUNCE)
+    lb.advance(SILENCE + SLOW_POLL_INTERVAL + DEBOUNCE)
     assert lb.changed == [["web-1"]]
 
 

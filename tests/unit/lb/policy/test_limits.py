@@ -2,14 +2,14 @@
 
 import pytest
 
-from lb.policy import reconciler, rules, server_set
+from lb.policy import partition, rules, server_set
 from lb.policy.health import Health
 
 
 @pytest.mark.parametrize(
     ("limit", "number"),
     [
-        (reconciler.RECENT_FAILURE_TIME, 300.0),
+        (partition.RECENT_FAILURE_TIME, 300.0),
         (server_set.POLL_INTERVAL, 0.25),
         (server_set.NAME_CONFLICT_MEMORY, 600.0),
         (server_set.SLOW_POLL_INTERVAL, 1.0),

@@ -18,7 +18,7 @@ from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 from lb.policy.observations import MemberReader
 from lb.policy.plan import PlanConfig, Registration, Rejection
-from lb.policy.tracked_server import MemberObservation
+from lb.policy.tracked_server import MemberObservation, ServerStatus
 
 
 def member(name: str = "a", status: MemberStatus = MemberStatus.ALIVE, **tags: str) -> SerfMember:
@@ -53,8 +53,8 @@ def test_server_member_is_observed_with_its_registration() -> None:
 def test_server_drained_by_its_member_keeps_its_registration(tags: dict[str, str]) -> None:
     seen = member_reader().observe(member(**tags))
     assert (seen.status, seen.registrations, seen.drained_backends) == (MemberStatus.ALIVE, (CLAIM,), {"web"})
-    assert seen.status_of(CLAIM.key, seen.status) is MemberStatus.LEAVING
-    assert seen.status_of(CLAIM.key, MemberStatus.FAILED) is MemberStatus.LEFT
+    assert seen.status_of(CLAIM.key, seen.status) is ServerStatus.DRAINED
+    assert seen.status_of(CLAIM.key, MemberStatus.FAILED) is ServerStatus.GONE
 
 
 def test_all_members_are_observed() -> None:

@@ -6,6 +6,7 @@ from gossip.serf.effects import (
     MemberFailed,
     MemberJoined,
     MemberLeft,
+    MemberReaped,
     MemberUpdated,
     PushPullReceived,
     UserEventReceived,
@@ -13,6 +14,7 @@ from gossip.serf.effects import (
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
 from gossip.swim.effects import NameConflict
+from gossip.swim.evidence import Evidence, ProbeRecord
 from gossip.wire.address import Address
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
@@ -222,7 +224,7 @@ def test_plan_can_be_made_from_any_registrations():
     assert members(lb.plan) == []
 
 
-def crashed(*names, at=10.0):
+def crashed(*names):
     """Return a node that considers these members failed, and a reconciler that has their servers."""
     rig = Rig(members=("n1", "n2", "n3", "db-1"))
     lb = reconciler(lambda _: None)
@@ -233,22 +235,60 @@ def crashed(*names, at=10.0):
     for each in servers:
         if each.name in names:
             rig.fail(each.name)
-            each.become(MemberStatus.FAILED, at)
-            lb.observe([MemberFailed(each)], at)
+            each.become(MemberStatus.FAILED, rig.now)
+            lb.observe([MemberFailed(each)], rig.now)
     return rig, lb
 
 
 def test_balancer_that_lost_most_of_the_cluster_removes_no_server_for_five_minutes():
     rig, lb = crashed("n1", "n2", "n3")
-    refused = {(name, "web", ""): Health.REFUSED for name in ("n1", "n2")} | {("n3", "web", ""): Health.UP}
-    for now in (rig.now + 1.0, rig.now + 200.0):
-        rig.node.swim.last_heard = now
-        assert lb.handle_timeout(refused, now) is None
-        assert "minority" in str(lb.state)
-    for now in (rig.now + 400.0, rig.now + 402.0):
-        rig.node.swim.last_heard = now
-        lb.handle_timeout(refused, now)
+    assert "minority" in state_after(rig, lb, 1.0, 200.0)
+    state_after(rig, lb, 400.0, 432.0)
     assert members(lb.plan) == ["n3"]
+
+
+def state_after(rig, lb, *times, first=Health.DOWN):
+    healths = {("n1", "web", ""): first, ("n2", "web", ""): Health.DOWN, ("n3", "web", ""): Health.UP}
+    for seconds in times:
+        lb.handle_timeout(healths, rig.now + seconds)
+    return str(lb.state)
+
+
+@pytest.mark.parametrize(
+    ("event", "name", "is_minority"),
+    [
+        (MemberJoined, "new", False),
+        (MemberJoined, "n1", False),
+        (MemberReaped, "n1", False),
+        (MemberJoined, "db-1", True),
+    ],
+)
+def test_member_that_is_replaced_returns_or_is_reaped_is_not_lost(event, name, is_minority):
+    rig, lb = crashed("n1", "n2", "n3")
+    lb.observe([event(member(name, host("n9")))], rig.now)
+    assert ("minority" in state_after(rig, lb, 1.0)) is is_minority
+
+
+def test_member_whose_server_was_removed_is_not_lost():
+    rig, lb = crashed("n1", "n2", "n3")
+    assert "minority" not in state_after(rig, lb, 1.0, 2.0, first=Health.REFUSED)
+
+
+@pytest.mark.parametrize(
+    ("evidence", "is_removed"),
+    [
+        (Evidence("n2"), True),
+        (Evidence("me", "n2", probe=ProbeRecord(0.0, ("n2",), ())), True),
+        (Evidence("me", "me", probe=ProbeRecord(0.0, ("n2",), ("n2",))), True),
+        (Evidence("me", "me", probe=ProbeRecord(0.0, ("n2",), ())), False),
+    ],
+)
+def test_unreachable_server_is_removed_soon_only_if_another_member_agrees(evidence, is_removed):
+    rig, lb = crashed()
+    rig.fail("n1")
+    lb.observe([MemberFailed(rig.member("n1"), evidence)], rig.now)
+    state_after(rig, lb, 0.0, 1.0)
+    assert ("n1" not in members(lb.plan)) is is_removed
 
 
 def test_a_successor_is_alive_at_the_same_address_and_port():

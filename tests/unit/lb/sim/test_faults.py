@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.cli.simulator.report import report
-from gossip.sim.actions import Crash, LeaveCluster, Link, MassRestart, Partition, Restart
+from gossip.sim.actions import Crash, LeaveCluster, Link, MassRestart, OperatorCommand, Partition, Restart
 from gossip.sim.network import Conditions
 from gossip.sim.observer import Observer
 from gossip.sim.run import ScenarioRun
@@ -22,12 +22,14 @@ class States(Observer):
 
     def __init__(self, balancers):
         self.at = {}
+        self.members_at = {}
         self._balancers = balancers
 
     def ticked(self, now):
         reconciler = self._balancers.by_host["n0"].reconciler
         if reconciler is not None:
             self.at[now] = str(reconciler.state)
+            self.members_at[now] = {server.member for server in reconciler.plan.servers}
 
     def between(self, start, end):
         return {state for at, state in self.at.items() if start <= at <= end}
@@ -36,7 +38,7 @@ class States(Observer):
 class SimulatedSite:
     """A cluster with the load balancer n0, then `webs` servers, then `others` members without a server."""
 
-    def __init__(self, webs, *acts, others=0, lasts=120.0, **rest):
+    def __init__(self, webs, *acts, others=0, lasts=120.0, has_outages=False, **rest):
         tags = {"n0": BALANCER} | {f"n{i}": BACKEND for i in range(1, webs + 1)}
         nodes = 1 + webs + others
         scenario = Scenario(nodes=nodes, start="agreed", duration=AT + lasts, tags=tags, acts=acts, **rest)
@@ -46,7 +48,7 @@ class SimulatedSite:
         trial.cluster.observers.extend((self.balancers, self.states))
         outcome = trial.run()
         assert outcome.failure is None, report(outcome)
-        assert self.history.undone == set()
+        assert has_outages or self.history.undone == set()
         assert self.history.emptied == 0
 
     @property
@@ -61,6 +63,27 @@ class SimulatedSite:
 
 def names(first, last):
     return tuple(f"n{i}" for i in range(first, last + 1))
+
+
+@pytest.mark.parametrize("webs", [2, 3, 8])
+def test_vanished_host_is_removed_within_eight_seconds(webs):
+    ((at, _),) = SimulatedSite(webs, Crash(at=AT, node="n1", machine=True), lasts=20.0).swaps
+    assert at <= 8.0
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 8))])
+def test_ten_minutes_of_replacement_leave_no_dead_server_and_blame_no_network(seed):
+    acts = []
+    for number in range(1, 121):
+        how = "stop" if number % 3 else "kill"
+        reused = f"n{number - seed}" if number > seed and number % 2 else ""
+        acts.append(
+            OperatorCommand(at=AT + 5 * number, what=f"succeed n{number} n{number + 6} {how} {reused}")
+        )
+    site = SimulatedSite(6, *acts, lasts=620.0, seed=seed)
+    for number, act in enumerate(acts, 1):
+        assert f"n{number}" not in site.states.members_at[act.at + 15]
+    assert not [state for state in site.states.at.values() if "minority" in state or "isolated" in state]
 
 
 def test_killed_server_is_removed_within_eight_seconds_in_one_change():
@@ -138,10 +161,21 @@ def test_balancer_in_the_minority_removes_no_server(webs_there):
     assert site.states.at[AT + 399.0] == "observing"
 
 
-def test_servers_that_receive_nothing_for_twenty_seconds_out_of_forty_are_kept():
+def test_servers_that_receive_nothing_for_twenty_seconds_out_of_forty_are_back_within_two_seconds():
     lost = Conditions(loss=1.0)
     acts = [Link(at=AT + 40.0 * i, lasts=20.0, targets=names(1, 3), conditions=lost) for i in range(3)]
-    assert SimulatedSite(10, *acts).swaps == []
+    site = SimulatedSite(10, *acts, has_outages=True)
+    for at, members in site.states.members_at.items():
+        is_in_outage = (at - AT) % 40.0 < 22.0
+        assert at < AT or members >= set(names(4 if is_in_outage else 1, 10))
+
+
+@pytest.mark.parametrize(
+    ("sources", "targets"), [(("n0",), names(1, 3)), (names(1, 3), ("n0",)), (("*",), ("n0",))]
+)
+def test_one_way_link_removes_no_server(sources, targets):
+    link = Link(at=AT, sources=sources, targets=targets, conditions=Conditions(loss=1.0))
+    assert SimulatedSite(10, link, lasts=60.0).swaps == []
 
 
 def test_servers_that_lose_most_packets_stay():
