@@ -130,10 +130,18 @@ def pytest_runtestloop(session: pytest.Session) -> None:
         return
     client = Connection(session.config.getoption("--connection"))
     os.set_inheritable(client.fileno(), False)
+    _warm_up_hypothesis()
     runner = _Runner(session)
     client.send([item.nodeid for item in session.items])
     while True:
         client.send(runner.run(client.recv()))
+
+
+def _warm_up_hypothesis() -> None:
+    """Hypothesis scans all modules for constants on its first use, which no forked process should repeat."""
+    from hypothesis import given, strategies
+
+    given(strategies.text())(lambda _text: None)()
 
 
 class _Runner:
