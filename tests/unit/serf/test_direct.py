@@ -196,3 +196,11 @@ def test_direct_sends_stay_within_the_rate_in_every_period(rate, bursts):
         counts.append(len(recipients(rig)))
     for first, last in combinations_with_replacement(range(len(times)), 2):
         assert sum(counts[first : last + 1]) <= rate * (1 + times[last] - times[first]) + 1e-6
+
+
+def test_leaving_load_balancer_still_gets_queries_directly():
+    """It sends requests until it has left, so a host that stops at the same time must reach it."""
+    rig = rig_with(4)
+    rig.say(LeaveIntent(5, "n1"))
+    rig.node.query(QueryRequest(name="question", wants_acks=False, nodes=("n1",)), rig.now)
+    assert recipients(rig) == ["n1"]

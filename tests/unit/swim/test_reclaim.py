@@ -361,3 +361,22 @@ def answer_all(rig: Rig, answered: int) -> int:
     for ping, _ in pings[answered:]:
         rig.ack(ping)
     return len(pings)
+
+
+def run_series(rig: Rig, responders: list[Address]) -> tuple[object, ...]:
+    """Deliver the claim, let `responders` ack one ping, and return all that the node has done about it."""
+    rig.clear_records()
+    rig.receive(CLAIM)
+    answer(rig, *responders)
+    rig.advance(DECIDED_ALIVE + RETRY_AFTER)
+    return rig.member("n1").address, rig.emitted(NameConflict), [to for _, to in rig.sent(Ping)]
+
+
+@pytest.mark.parametrize("first", [[], [address_of("n1")], [address_of("n1"), NEW_HOME]])
+@pytest.mark.parametrize("second", [[], [NEW_HOME], [address_of("n1")], [address_of("n1"), NEW_HOME]])
+def test_a_second_series_of_pings_behaves_like_the_first(first, second):
+    rig = make_rig()
+    run_series(rig, first)
+    for late_ping, _ in rig.sent(Ping):
+        rig.ack(late_ping)
+    assert run_series(rig, second) == run_series(make_rig(), second)

@@ -211,3 +211,21 @@ def test_a_lagging_node_distrusts_a_missing_response_but_trusts_a_refused_connec
         deaths.append(time_of_death(rig) - start)
     assert deaths[0] == pytest.approx(minimum)
     assert deaths[1] < minimum - 1.0
+
+
+@pytest.mark.parametrize("absences", [1, 2])
+def test_verification_starts_over_once_the_suspect_was_present(absences):
+    rig = idle_rig(members=tuple(f"n{number}" for number in range(1, 64)))  # for a long suspicion timeout
+    for finds in ["refusal"] * absences + ["slow agent"]:
+        rig.node.check_member("n1", rig.now)
+        finish_check(rig, finds)
+        rig.now += GRACE
+    rig.clear_records()
+    accuse(rig, "n2")
+    rig.advance(GRACE)
+    assert rig.sent(Ping) == []
+    rig.node.check_member("n1", rig.now)
+    finish_check(rig, "refusal")
+    assert rig.state("n1") is MemberState.SUSPECT
+    finish_check(rig, "refusal")
+    assert rig.state("n1") is MemberState.DEAD

@@ -63,3 +63,7 @@ def test_check_describes_the_last_result(columns, flags):
 def test_response_that_is_not_a_table_is_an_error():
     with pytest.raises(HAProxyError, match="is not a table"):
         trio.run(show_stat.parse, "Permission denied\nTry again\n")
+
+
+def test_queued_requests_count_as_in_flight():
+    assert servers(row("DRAIN", scur=2, qcur=3))[A].requests == 5

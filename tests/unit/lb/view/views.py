@@ -11,6 +11,7 @@ COLUMNS = [
     "svname",
     "status",
     "scur",
+    "qcur",
     "check_status",
     "check_code",
     "last_chk",
