@@ -1,8 +1,8 @@
 """The hosts of a backend as deploys see them: their holds, their releases, and whether they serve. No I/O.
 
 A release has *taken out* a host if its deploy has failed there. It has also taken out a host that runs it and
-is DOWN, is ejected, has no server left or is clearly worse than the other releases and than before its
-deploy. Two kinds of fault are not blamed on the release:
+has *got worse* since its deploy: it is DOWN, has no server left, or fails requests that it did not fail
+before. Two kinds of new fault are not blamed on the release:
 
 - The hosts of the other releases have the fault too.
 - The release has served well for a while (`lb.deploy.release_history`), and no healthy host runs an older
@@ -22,8 +22,8 @@ from typing import NamedTuple
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts, Confidence, is_clearly_worse
 from gossip.drain.holds import Hold, Kind, Phase
 from gossip.drain.turns import Condition
-from lb.deploy.release_history import ReleaseHistory, ReleaseRecord
-from lb.policy.error_rate import MIN_ERRORS, ErrorRates
+from lb.deploy.release_history import OldFault, ReleaseHistory, ReleaseRecord
+from lb.policy.error_rate import MIN_ERRORS, WINDOW, ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig, Server
 from lb.policy.snapshot import PolicySnapshot
@@ -35,6 +35,8 @@ REBOOT_TIME = 300.0
 """Seconds for which the failed deploy of a host that is gone still counts. It may be rebooting."""
 STOP_CONFIDENCE = Confidence(1e-4, MIN_ERRORS)
 """The evidence that a release fails requests. A rollout does not wait for more errors."""
+OLD_ERRORS_CONFIDENCE = Confidence(0.05, MIN_ERRORS)
+"""The evidence that a host already fails more requests than its peers. The question is not repeated."""
 
 
 class Host(NamedTuple):
@@ -47,10 +49,12 @@ class Host(NamedTuple):
     release: str
     has_servers: bool
     views: tuple[ServerView, ...]  # of those servers that the reading has
-    has_outage: bool  # a server is DOWN, ejected or hung, or no server is left
-    attempts: Attempts  # the recent ones
+    is_down: bool  # a server is DOWN or its deploy has failed, or no server is left
+    is_ejected: bool  # a server is ejected or hung
+    attempts: Attempts  # the recent ones, or the last ones of an ejected server
     waiting: int  # see `ErrorRates.waiting`
     before: Attempts  # before its last deploy
+    old_fault: OldFault
     record: ReleaseRecord
 
     @property
@@ -62,6 +66,13 @@ class Host(NamedTuple):
     def failed_holds(self) -> list[Hold]:
         """The deploys that have failed on this host."""
         return [hold for hold in self.holds if hold.phase is Phase.FAILED]
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the agent is gone, no server can serve, and no deploy explains that."""
+        if self.is_present or any(view.is_usable for view in self.views):
+            return False
+        return all(hold.kind is Kind.DRAIN for hold in self.holds)
 
     @property
     def is_deploying(self) -> bool:
@@ -84,15 +95,30 @@ class _OtherReleases(NamedTuple):
     are_all_out: bool
     oldest_healthy: float  # when the oldest release that is still healthy was first seen
 
-    @classmethod
-    def of(cls, hosts: Sequence[Host]) -> "_OtherReleases":
-        healthy = (host for host in hosts if host.condition is Condition.HEALTHY)
-        return cls(
-            sum((host.attempts for host in hosts), NO_ATTEMPTS),
-            bool(hosts) and all(host.condition is Condition.OUT for host in hosts),
-            min(
-                (host.record.first_seen if host.release else -math.inf for host in healthy), default=math.inf
-            ),
+
+class _ReleaseTotals:
+    """Adds up the undisturbed hosts once. Each host may run another release."""
+
+    def __init__(self, hosts: Iterable[Host]) -> None:
+        undisturbed = [host for host in hosts if host.is_undisturbed]
+        self._count = len(undisturbed)
+        self._out = _count_out(undisturbed)
+        self._attempts = _attempts_in_rotation(undisturbed)
+        self._by_release: dict[str, list[Host]] = defaultdict(list)
+        for host in undisturbed:
+            self._by_release[host.release].append(host)
+        healthy = (host for host in undisturbed if host.condition is Condition.HEALTHY)
+        self._healthy = sorted(healthy, key=_first_seen)
+
+    def without(self, release: str) -> _OtherReleases:
+        """Return the totals of the other releases, in a time proportional to the hosts of `release`."""
+        own = self._by_release[release]
+        count = self._count - len(own)
+        healthy = (host for host in self._healthy if host.release != release)
+        return _OtherReleases(
+            attempts=self._attempts - _attempts_in_rotation(own),
+            are_all_out=count > 0 and self._out - _count_out(own) == count,
+            oldest_healthy=next(map(_first_seen, healthy), math.inf),
         )
 
 
@@ -103,6 +129,7 @@ class Backend:
         self.name = name
         self.hosts = hosts
         self.limit = limit
+        self._totals = _ReleaseTotals(hosts.values())
         self._by_release: dict[str, list[Host]] = {}  # the hosts that run it, or on which it has failed
         for host in hosts.values():
             for release in {host.release, *(hold.release for hold in host.failed_holds)} - {""}:
@@ -115,8 +142,23 @@ class Backend:
     def taken_out_by(self, release: str) -> list[Host]:
         """Return the hosts that `release` has taken out. A release without a name takes out none."""
         hosts = self._by_release.get(release, ())
-        others = _OtherReleases.of(self.with_other_release(release))
+        others = self._totals.without(release)
         return [host for host in hosts if _is_taken_out(host, release, others)]
+
+    def fault_of(self, host: Host) -> OldFault:
+        """Return the fault for which the next release on `host` will not be blamed."""
+        peers = _attempts_in_rotation(each for each in self.hosts.values() if each is not host)
+        do_peers_serve = peers.total > 0 and not peers.mostly_fail
+        mostly_fails = host.attempts.mostly_fail and host.attempts.failed >= MIN_ERRORS
+        has_outage = host.is_ejected or mostly_fails
+        if not do_peers_serve:
+            return OldFault.SHARED_OUTAGE if has_outage else OldFault.NONE
+        if host in self.taken_out_by(host.release):
+            return OldFault.NONE  # otherwise each fix that does not work would take out one more host
+        if has_outage:
+            return OldFault.OWN_OUTAGE
+        is_worse = is_clearly_worse(host.attempts, peers, confidence=OLD_ERRORS_CONFIDENCE)
+        return OldFault.ERRORS if is_worse else OldFault.NONE
 
     def with_other_release(self, release: str) -> list[Host]:
         """Return the hosts with which `release` can be compared."""
@@ -124,8 +166,7 @@ class Backend:
 
     def stopped_releases(self) -> Iterator[StoppedRelease]:
         """Yield the releases that have used up the limit."""
-        suspects = (host for host in self.hosts.values() if host.has_outage or host.attempts.failed)
-        for release in sorted({host.release for host in suspects}):
+        for release in sorted({host.release for host in self.hosts.values()}):
             if len(hosts := self.taken_out_by(release)) >= self.limit:
                 yield StoppedRelease(self.name, release, tuple(host.name for host in hosts))
 
@@ -149,16 +190,19 @@ class Snapshot:
         self._backends: dict[str, Backend] = {}
 
     def backend(self, name: str) -> Backend:
-        """Return the hosts that have a server or a hold in the backend `name`."""
+        """Return the hosts that have a server or a hold in the backend `name`, except for lost hosts."""
         if name not in self._backends:
             servers, holds = self._planned[name], self._holds[name]
             names = sorted(servers.keys() | holds.keys())
             members = filter(None, map(self.decisions.members.get, names))
             planned = (server.full_name for of_member in servers.values() for server in of_member)
             failing = self.error_rates.failing(planned, self.now)
-            hosts = {m.name: self._host(m, name, servers[m.name], holds[m.name], failing) for m in members}
+            found = (
+                self._host(each, name, servers[each.name], holds[each.name], failing) for each in members
+            )
+            hosts = {host.name: host for host in found if not host.is_lost}
             self._backends[name] = Backend(
-                name, hosts, self.decisions.config.unavailable_limit(name, len(names))
+                name, hosts, self.decisions.config.unavailable_limit(name, len(hosts))
             )
         return self._backends[name]
 
@@ -182,6 +226,19 @@ class Snapshot:
             is_healthy = host.is_undisturbed and host.condition is Condition.HEALTHY
             serves_well = is_healthy and host.name not in blamed
             self.history.observe((name, host.name), host.release, self.now, serves_well=serves_well)
+
+    def record_baseline(self, name: str, member: str, release: str) -> None:
+        """Add to the history how `member` serves in the backend `name`, before it deploys `release`."""
+        backend = self.backend(name)
+        host = backend.hosts.get(member)
+        # A repeated query may arrive after the drain has begun, when the host is no longer judged.
+        if host is None or not _is_judged(host.holds):
+            return
+        if release and release == host.release:  # a release is never its own baseline
+            self.history.note_fault((name, member), host.old_fault)
+        else:
+            self.history.note_fault((name, member), backend.fault_of(host))
+            self.history.note_before((name, member), host.attempts)
 
     @cached_property
     def _planned(self) -> Mapping[str, Mapping[str, list[Server]]]:
@@ -213,8 +270,7 @@ class Snapshot:
         failing: Set[ServerName],
     ) -> Host:
         failed = [target for hold in holds if hold.phase is Phase.FAILED for target in hold.targets]
-        # The server of a deploy that has started is expected to be down for a while. That deploy judges it.
-        is_judged = not any(hold.is_in_progress and not hold.is_waiting for hold in holds)
+        is_judged = _is_judged(holds)
         conditions = []
         for server in servers:
             if member.covers(failed, server):
@@ -230,9 +286,8 @@ class Snapshot:
             should_serve = bool(release) and is_judged and not is_drained
             conditions.append(Condition.OUT if failed or should_serve else Condition.HEALTHY)
         condition = _combined(conditions)
-        has_outage = condition.is_unhealthy
-        judged = [server.full_name for server in servers] if is_judged else []
-        if not failing.isdisjoint(judged):
+        judged = servers if is_judged else []
+        if any(server.full_name in failing for server in judged):
             condition = min(condition, Condition.FAILING)
         return Host(
             name=member.name,
@@ -242,12 +297,19 @@ class Snapshot:
             release=release,
             has_servers=bool(servers),
             views=tuple(filter(None, map(self._view_of, servers))),
-            has_outage=has_outage,
-            attempts=sum((self.error_rates.recent(name, self.now).attempts for name in judged), NO_ATTEMPTS),
-            waiting=sum(map(self.error_rates.waiting, judged)),
+            is_down=Condition.OUT in conditions,
+            is_ejected=Condition.FAILING in conditions,
+            attempts=sum(map(self.attempts_of, judged), NO_ATTEMPTS),
+            waiting=sum(self.error_rates.waiting(server.full_name) for server in judged),
             before=self.history.before((backend, member.name)),
+            old_fault=self.history.old_fault((backend, member.name)),
             record=self.history.record((backend, member.name), release),
         )
+
+    def attempts_of(self, server: Server) -> Attempts:
+        """Return the recent attempts of `server`. If it is ejected, return its last attempts, of any age."""
+        window = math.inf if self.decisions.has_fault(server.key) else WINDOW
+        return self.error_rates.recent(server.full_name, self.now, window).attempts
 
     def _view_of(self, server: Server) -> ServerView | None:
         return None if self.servers is None else self.servers.get(server.full_name)
@@ -278,10 +340,29 @@ def backends_of(hold: Hold, member: MemberState, config: PlanConfig) -> set[str]
     return covered | {target.service for target in hold.targets if target.service in config.backends}
 
 
+def _is_judged(holds: Iterable[Hold]) -> bool:
+    """Return False once a deploy has started. Its servers may be down for a while, and it judges them."""
+    return not any(hold.is_in_progress and not hold.is_waiting for hold in holds)
+
+
 def _combined(conditions: Iterable[Condition]) -> Condition:
     """Return the condition of a host from those of its servers."""
     first, *others = set(conditions)
     return Condition.FAILING if others else first
+
+
+def _count_out(hosts: Iterable[Host]) -> int:
+    return sum(host.condition is Condition.OUT for host in hosts)
+
+
+def _attempts_in_rotation(hosts: Iterable[Host]) -> Attempts:
+    """Add up the attempts that show how the backend serves now."""
+    return sum((host.attempts for host in hosts if not host.is_ejected), NO_ATTEMPTS)
+
+
+def _first_seen(host: Host) -> float:
+    """Return when the release of `host` was first seen. A release without a name is older than any other."""
+    return host.record.first_seen if host.release else -math.inf
 
 
 def _is_taken_out(host: Host, release: str, others: _OtherReleases) -> bool:
@@ -294,5 +375,19 @@ def _is_taken_out(host: Host, release: str, others: _OtherReleases) -> bool:
         return False
     if others.are_all_out:
         return False
+    return _has_got_worse(host, others.attempts)
+
+
+def _has_got_worse(host: Host, peers: Attempts) -> bool:
+    """Return whether `host` has a fault that began with its last deploy, or later."""
+    if host.is_down:
+        return True  # its deploy has passed a health check
+    if host.old_fault is OldFault.OWN_OUTAGE:
+        return False  # only the next host can show whether the release works
+    has_peer_served = peers.failed < peers.total
+    if host.old_fault is OldFault.SHARED_OUTAGE and not has_peer_served:
+        return False
+    if host.is_ejected and host.old_fault is not OldFault.ERRORS:
+        return True
     own = host.attempts + Attempts(host.waiting)
-    return host.has_outage or is_clearly_worse(own, others.attempts, host.before, STOP_CONFIDENCE)
+    return is_clearly_worse(own, peers, host.before, STOP_CONFIDENCE)

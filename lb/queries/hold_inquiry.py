@@ -22,6 +22,7 @@ from gossip.drain.hold_query import (
 from gossip.drain.holds import Phase, Target
 from gossip.phrases import shortened
 from lb.deploy.backend_hosts import Snapshot
+from lb.deploy.release_history import OldFault
 from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys
 from lb.deploy.turn_report import cancel_report, rejection, turn_report
 from lb.drain.drain_progress import DrainProgress
@@ -180,13 +181,9 @@ class HoldInquiry:
         )
 
     def _note_baselines(self, deploy: SeenDeploy | None, snapshot: Snapshot) -> None:
-        """Record how the host serves before `deploy`. A release is never its own baseline."""
-        if deploy is None:
-            return
-        for backend in deploy.backends:
-            host = snapshot.backend(backend).hosts.get(self.member)
-            if host is not None and (not host.release or host.release != deploy.hold.release):
-                snapshot.history.note_before((backend, self.member), host.attempts)
+        if deploy is not None:
+            for backend in deploy.backends:
+                snapshot.record_baseline(backend, self.member, deploy.hold.release)
 
     def _counters(
         self, backend: str, own: Collection[ServerName], deploy: SeenDeploy | None, snapshot: Snapshot
@@ -269,9 +266,10 @@ class HoldInquiry:
         if self._is_legacy:
             is_fresh = view.health.is_up or urgency is Urgency.OPERATOR
             is_down = view.is_down and not is_fresh
-        if urgency not in (None, Urgency.OPERATOR):
+        is_ejected = bool(exclusions) and exclusions[0].cause is Cause.EJECTED
+        is_excused = is_ejected and _continues_old_fault(server, snapshot)
+        if urgency not in (None, Urgency.OPERATOR) and not is_excused:
             verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
-            is_ejected = exclusions[0].cause is Cause.EJECTED
             return Report(verdict, statements(exclusions, server.member), fails_requests=is_ejected)
         if is_down:
             return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
@@ -298,6 +296,16 @@ class HoldInquiry:
 def is_worth_sending(report: Report) -> bool:
     """Return whether the member should get `report` at once, instead of waiting for a better one."""
     return report.verdict.is_final or report.verdict in (Verdict.QUEUED, Verdict.CANCELLED)
+
+
+def _continues_old_fault(server: Server, snapshot: Snapshot) -> bool:
+    """Return whether an ejected `server` still serves some requests, and failed others before its deploy.
+
+    The ejection then says nothing about the release. A soak still compares the failure rates.
+    """
+    old_fault = snapshot.history.old_fault((server.backend, server.member))
+    attempts = snapshot.attempts_of(server)
+    return old_fault in (OldFault.ERRORS, OldFault.OWN_OUTAGE) and attempts.failed < attempts.total
 
 
 def _servers_report(backend: str, views: Servers) -> Report:

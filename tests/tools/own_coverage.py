@@ -35,8 +35,8 @@ AREAS = {
     ],
 }
 """The source files that each test directory must cover."""
-OMITTED = "lb/queries/responder.py"
-"""The Trio task around the drain decisions. Integration tests run it."""
+OMITTED = "lb/queries/responder.py,lb/queries/release_monitor.py"
+"""The Trio tasks around the drain decisions. Integration tests run them."""
 
 EXCLUDED_LINES = (
     "if TYPE_CHECKING:",  # imports for annotations never run

@@ -3,9 +3,10 @@
 import pytest
 
 from gossip.deploy.soak import Soak
-from gossip.drain.hold_query import Question
-from gossip.drain.holds import Phase
+from gossip.drain.hold_query import Question, Verdict
+from gossip.drain.holds import Kind, Phase
 from lb.deploy.release_history import PROVING_TIME
+from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
 from lb.policy.view import AttemptCounters
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
@@ -87,18 +88,23 @@ def test_the_history_forgets_hosts_that_are_no_longer_members():
 
 
 @pytest.mark.parametrize(
-    ("release", "before", "after", "is_rejected"),
-    [(V1, 0, 30, True), (V1, 95, 95, False), (V1, 200, 200, True), (V2, 100, 120, True)],
+    ("release", "before", "after", "is_rejected", "is_stopped"),
+    [
+        (V1, 0, 30, True, True),
+        (V1, 95, 95, False, False),
+        (V1, 200, 200, True, False),
+        (V2, 100, 120, True, True),
+    ],
 )
 def test_an_only_host_is_compared_with_its_previous_release_if_that_worked(
-    release, before, after, is_rejected
+    release, before, after, is_rejected, is_stopped
 ):
     balancer = Balancer(0, {"a": release})
     balancer.serve("a", 200, before)
     install_v2(balancer, "a")
     assert bool(soak_of_a(balancer, lambda: balancer.serve("a", 200, after)).rejection()) is is_rejected
     balancer.hold("a", None, DEPLOY)
-    assert bool(stopped(balancer)) is is_rejected
+    assert bool(stopped(balancer)) is is_stopped
 
 
 def test_a_soak_does_not_compare_a_release_with_itself():
@@ -114,3 +120,141 @@ def test_a_soak_counts_attempts_that_were_retried_or_abandoned(attempts):
     install_v2(balancer, "a")
     soak = soak_of_a(balancer, lambda: (balancer.show("a", UP, attempts=attempts), balancer.serve("b", 40)))
     assert "20 of 20" in soak.rejection()
+
+
+def traffic(balancer, **errors):
+    """Send 200 requests to each named host, of which so many fail. Earlier requests are no longer recent."""
+    balancer.wait(WINDOW)
+    for name, failed in errors.items():
+        balancer.serve(name, 200, failed)
+
+
+def eject(balancer, *names):
+    balancer.exclude(Cause.EJECTED, *((name, "web", "") for name in names))
+
+
+def start_on_a(balancer, release):
+    """Run a deploy up to its health check."""
+    hold = f"x:{release}"
+    balancer.turn("a", hold)
+    balancer.hold("a", Phase.DRAINING, hold)
+    balancer.turn("a", hold)  # a late repetition
+    eject(balancer)
+    balancer.show("a", MAINTENANCE)
+    balancer.retag("a", {**balancer.tags("a"), "rel.web": release})
+    balancer.hold("a", Phase.CHECKING, hold)
+    for view in (DOWN, UP):
+        balancer.show("a", view)
+        balancer.ask("a", Question.USE, hold)
+
+
+def deploy_on_a(balancer, release="v2"):
+    start_on_a(balancer, release)
+    balancer.hold("a", None, f"x:{release}")
+
+
+@pytest.mark.parametrize(
+    ("before", "on_peer", "after", "releases"),
+    [(60, 0, 60, []), (8, 0, 12, []), (200, 0, 200, []), (20, 0, 200, ["v2"]), (40, 40, 50, ["v2"])],
+)
+def test_an_ejection_stops_a_release_only_if_the_host_has_got_worse(before, on_peer, after, releases):
+    balancer = Balancer(3)
+    traffic(balancer, a=before, b=on_peer)
+    deploy_on_a(balancer)
+    traffic(balancer, a=after, b=on_peer)
+    eject(balancer, "a")
+    assert stopped(balancer) == releases
+    traffic(balancer, b=on_peer)
+    assert stopped(balancer) == releases
+
+
+def test_a_host_that_hung_before_its_deploy_counts_only_once_it_is_down():
+    balancer = Balancer(3)
+    eject(balancer, "a")
+    traffic(balancer, b=0)
+    for _ in range(2):  # repeating the deploy changes nothing
+        deploy_on_a(balancer)
+    eject(balancer, "a")
+    assert stopped(balancer) == []
+    balancer.show("a", DOWN)
+    assert stopped(balancer) == ["v2"]
+
+
+@pytest.mark.parametrize("release", ["v2", "v3"])
+def test_a_fix_that_does_not_work_is_stopped_on_the_host_of_the_bad_release(release):
+    balancer = Balancer(3)
+    for name in ("v2", release):
+        deploy_on_a(balancer, name)
+        traffic(balancer, a=200, b=0)
+        eject(balancer, "a")
+        assert stopped(balancer) == [name]
+
+
+@pytest.mark.parametrize("tags", [WEB, V1])
+def test_a_total_outage_stops_no_release_until_another_release_serves_again(tags):
+    balancer = Balancer(0, dict.fromkeys("ab", tags))
+    traffic(balancer, a=200, b=200)
+    deploy_on_a(balancer)
+    traffic(balancer, a=200, b=200)
+    assert balancer.turn("b", DEPLOY).verdict is Verdict.YES
+    balancer.hold("b", Phase.DRAINING, DEPLOY)
+    assert stopped(balancer) == []
+    balancer.hold("b", None, DEPLOY)
+    traffic(balancer, a=60, b=0)
+    assert stopped(balancer) == ["v2"]
+
+
+@pytest.mark.parametrize(("errors", "releases"), [(200, ["v2"]), (20, [])])
+def test_an_outage_that_has_ended_excuses_nothing_but_occasional_errors_do(errors, releases):
+    balancer = Balancer(3)
+    traffic(balancer, a=errors, b=0)
+    deploy_on_a(balancer)
+    serve_for(balancer, PROVING_TIME)
+    traffic(balancer, a=errors, b=0)
+    eject(balancer, "a")
+    assert stopped(balancer) == releases
+
+
+def test_a_deploy_that_never_ran_does_not_excuse_the_running_release():
+    balancer = Balancer(1)
+    deploy_on_a(balancer)
+    traffic(balancer, a=200)
+    balancer.turn("a", "x:v3")
+    balancer.hold("a", None, "x:v3")
+    assert stopped(balancer) == ["v2"]
+    deploy_on_a(balancer)
+    traffic(balancer, a=200)
+    assert stopped(balancer) == ["v2"]
+
+
+def test_the_errors_of_an_ejected_peer_do_not_excuse_a_release():
+    balancer = Balancer(3, {"a": V2})
+    traffic(balancer, a=80, b=0, c=200)
+    eject(balancer, "c")
+    assert stopped(balancer) == ["v2"]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "verdict"),
+    [(60, 60, Verdict.WITHHELD), (0, 60, Verdict.UNHEALTHY), (60, 200, Verdict.UNHEALTHY)],
+)
+def test_an_ejection_for_old_errors_does_not_fail_a_deploy(before, after, verdict):
+    balancer = Balancer(3)
+    traffic(balancer, a=before, b=0)
+    start_on_a(balancer, "v2")
+    balancer.serve("a", 200, after)
+    eject(balancer, "a")
+    assert balancer.ask("a", Question.USE, DEPLOY).verdict is verdict
+
+
+@pytest.mark.parametrize(
+    ("view", "hold", "limit"), [(DOWN, None, 1), (DOWN, Kind.DRAIN, 1), (DOWN, Kind.DEPLOY, 2), (UP, None, 2)]
+)
+def test_a_failed_member_raises_the_deploy_limit_only_while_it_serves_or_deploys(view, hold, limit):
+    balancer = Balancer(8)
+    if hold:
+        balancer.hold("h", Phase.RUNNING, kind=hold)
+    balancer.fail("h")
+    balancer.show("h", view)
+    assert len(balancer.decisions.plan.servers) == 8
+    assert balancer.snapshot().backend("web").limit == limit
