@@ -258,3 +258,18 @@ def test_a_failed_member_raises_the_deploy_limit_only_while_it_serves_or_deploys
     balancer.show("h", view)
     assert len(balancer.decisions.plan.servers) == 8
     assert balancer.snapshot().backend("web").limit == limit
+
+
+def test_the_errors_of_a_host_whose_agent_is_gone_stop_no_release():
+    balancer = Balancer(3, {"a": V2})
+    traffic(balancer, a=200, b=0)
+    balancer.fail("a")
+    assert stopped(balancer) == []
+
+
+def test_dead_hosts_of_an_older_release_are_not_a_shared_outage():
+    balancer = Balancer(0, {"a": V2, "b": V2, "c": V1})
+    balancer.fail("c")
+    for name in "ac":
+        balancer.show(name, DOWN)
+    assert stopped(balancer) == ["v2"]
