@@ -2,6 +2,10 @@
 
 The command may hang, print endless output or print bytes that are not text. Its run time and its output are
 therefore limited, and every process that it starts is killed before the result is returned.
+
+HAProxy spends most of a check on reading the system's CA certificates for its built-in HTTP client. If the
+configuration does not mention that client, an additional file switches the certificates off. Only a success
+of that faster check counts: a rejection is repeated without the file, which a build without TLS rejects.
 """
 
 import os
@@ -13,7 +17,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from time import monotonic
 
+from gossip.errors import ConfigError
 from gossip.phrases import shortened
+from gossip.safe_read import read_bounded
 from lb.haproxy.config.managed_block import locate_line
 from lb.haproxy.process.pidfd import open_pidfd
 
@@ -24,6 +30,9 @@ MAX_OUTPUT_BYTES = 64 * 1024
 """The number of output bytes that are kept. The rest is read and discarded."""
 MAX_REASON_LENGTH = 400
 MAX_WARNINGS = 10
+WITHOUT_SYSTEM_CAS = Path(__file__).with_name("without_system_cas.cfg")
+_INDIRECT_KEYWORD = re.compile(rb"""^[ \t]*+[^\s#"'\\]*+["'\\]""", re.MULTILINE)
+"""Matches a line whose keyword has quotes or escapes. It may be a variable, and stand for any keyword."""
 _CHUNK = 65536
 _PREFIX = re.compile(r"^\[(ALERT|WARNING|NOTICE)\]\s*(\(\d+\)\s*:\s*)?(config : )?")
 
@@ -38,6 +47,7 @@ class Validator:
     - `environment` returns the variables that the configuration may use, or None to inherit the environment.
     - `files` returns all files that HAProxy loads, in load order. They have to be validated together.
     - `options` returns the running HAProxy's options, which are inserted after ``-c``.
+    - `is_haproxy` says that the command is HAProxy itself, and accepts a further ``-f``.
     """
 
     def __init__(
@@ -48,6 +58,8 @@ class Validator:
         environment: Callable[[], dict[str, str] | None] = lambda: None,
         files: Callable[[], Sequence[Path]] = tuple,
         options: Callable[[], Sequence[str]] = tuple,
+        *,
+        is_haproxy: bool = False,
     ) -> None:
         self.command = tuple(command)
         self.timeout = timeout
@@ -55,6 +67,7 @@ class Validator:
         self._environment = environment
         self._files = files
         self._options = options
+        self._is_haproxy = is_haproxy
         self.warnings: tuple[str, ...] = ()  # the warnings for the last accepted candidate
 
     def check(self, candidate: Path, *, shown_as: Path) -> str | None:
@@ -62,7 +75,16 @@ class Validator:
 
         The reason refers to the real file, `shown_as`, instead of the temporary `candidate`.
         """
-        command = self._command_for(candidate, shown_as)
+        files = self._files_for(candidate, shown_as)
+        command = self._command_for(candidate, files)
+        deadline = monotonic() + self.timeout
+        if self._is_haproxy and not any(map(_may_configure_http_client, files)):
+            reason = self._run([*command, "-f", str(WITHOUT_SYSTEM_CAS)], candidate, shown_as)
+            if reason is None or monotonic() >= deadline:
+                return reason
+        return self._run(command, candidate, shown_as)
+
+    def _run(self, command: Sequence[str], candidate: Path, shown_as: Path) -> str | None:
         try:
             directory = self._directory()
             process = subprocess.Popen(  # noqa: S603 - the command is the administrator's own
@@ -102,14 +124,18 @@ class Validator:
         reason = _first_error(bytes(output), candidate, shown_as)
         return reason or f"{command[0]} refused {shown_as} with status {process.returncode}"
 
-    def _command_for(self, candidate: Path, target: Path) -> list[str]:
+    def _files_for(self, candidate: Path, target: Path) -> list[Path]:
+        """Return the files that HAProxy loads, with `candidate` in place of `target`."""
         files = self._files()
         if target not in files or not all(os.access(file, os.R_OK) for file in files if file != target):
-            files = (target,)
+            return [candidate]
+        return [candidate if file == target else file for file in files]
+
+    def _command_for(self, candidate: Path, files: Sequence[Path]) -> list[str]:
         command: list[str] = []
         for part in self.command:
             if part == FILE_PLACEHOLDER and command[-1:] == ["-f"]:
-                names = [str(candidate if file == target else file) for file in files]
+                names = list(map(str, files))
                 command += [names[0], *(word for name in names[1:] for word in ("-f", name))]
             else:
                 command.append(part.replace(FILE_PLACEHOLDER, str(candidate)))
@@ -135,6 +161,14 @@ class Validator:
                 return False
         finally:
             os.close(exited)
+
+
+def _may_configure_http_client(file: Path) -> bool:
+    try:
+        content = read_bounded(file, "configuration")
+    except ConfigError:
+        return True  # the full check decides, also for a very large file
+    return b"httpclient" in content or bool(_INDIRECT_KEYWORD.search(content))
 
 
 def _kill_group(process: subprocess.Popen[bytes]) -> bool:

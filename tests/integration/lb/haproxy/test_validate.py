@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from lb.haproxy.process.validate import MAX_OUTPUT_BYTES, MAX_REASON_LENGTH, Validator
+from lb.config import LbConfig
+from lb.haproxy.process.validate import MAX_OUTPUT_BYTES, MAX_REASON_LENGTH, WITHOUT_SYSTEM_CAS, Validator
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
 from tests.support.waiting import eventually
@@ -90,7 +91,8 @@ int main(int c, char **v) { setresgid(0, 0, 0); setresuid(0, 0, 0); execvp(v[1],
 CHECK_AS_NOBODY = """
 import os, sys
 from pathlib import Path
-from lb.haproxy.process.validate import Validator
+from lb.config import LbConfig
+from lb.haproxy.process.validate import WITHOUT_SYSTEM_CAS, Validator
 os.setresgid(65534, 65534, 65534); os.setresuid(65534, 65534, 65534)
 validator = Validator(tuple(sys.argv[3:]), float(sys.argv[2]), lambda: Path("/"))
 print(validator.check(Path(sys.argv[1]), shown_as=Path("/x.cfg")))
@@ -196,3 +198,36 @@ def test_no_descriptor_is_left_open(candidate: Path) -> None:
     for _ in range(3):
         shell("exit 0").check(candidate, shown_as=TARGET)
     assert len(list(Path("/proc/self/fd").iterdir())) == before
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(
+    "content",
+    [
+        VALID + b"global\n    httpclient.ssl.ca-file /missing.pem\n",
+        VALID + b'global\n    http"client".ssl.ca-file /missing.pem\n',
+        VALID + b"    server b 127.4.0.1:3 ssl ca-file /missing.pem\n",
+        VALID + b"    server b 127.4.0.1:3 ssl\n",
+        VALID + b".if 0\n",
+        VALID + b"    server b 127.4.0.1:3",
+        b"maxconn 100\n" + VALID,
+        b"",
+    ],
+)
+def test_the_faster_check_rejects_what_haproxy_rejects(candidate: Path, content: bytes) -> None:
+    candidate.write_bytes(content)
+    reason = Validator().check(candidate, shown_as=TARGET)
+    assert reason
+    assert Validator(is_haproxy=True).check(candidate, shown_as=TARGET) == reason
+
+
+@pytest.mark.haproxy
+@pytest.mark.parametrize(("has_tls", "runs"), [(True, [True]), (False, [True, False])])
+def test_the_system_cas_are_skipped_if_haproxy_can_do_that(candidate: Path, has_tls: bool, runs) -> None:
+    binary, log = candidate.with_name("haproxy"), candidate.with_name("runs")
+    without_tls = "" if has_tls else f'case "$*" in *{WITHOUT_SYSTEM_CAS.name}) exit 1; esac'
+    binary.write_text(f'#!/bin/sh\necho "$*" >>{log}\n{without_tls}\nexec haproxy "$@"\n')
+    binary.chmod(0o700)
+    config = LbConfig(haproxy_binary=str(binary), master_socket=str(candidate.with_name("master")))
+    assert config.validator.check(candidate, shown_as=TARGET) is None
+    assert [WITHOUT_SYSTEM_CAS.name in line for line in log.read_text().splitlines()] == runs
