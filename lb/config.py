@@ -4,13 +4,11 @@ The settings of the embedded agent are in `gossip.agent.config.settings`. The va
 the table ``[lb.haproxy]``. `lb.config_loader` loads and validates the settings.
 """
 
-import os
 import re
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
-from msgspec import Struct
 
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
 from gossip.errors import ConfigError
@@ -40,6 +38,7 @@ from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import read_carried, with_carried
+from lb.locations import Location
 from lb.peer_cache import PEER_CACHE_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
@@ -100,12 +99,9 @@ def _parse_https_table(value: object) -> HttpsSettings:
     return settings
 
 
-class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The load balancer's settings. Durations are in seconds."""
 
-    config_path: Annotated[
-        str, Setting("Path of the haproxy.cfg that HAProxy reads.", "--config-path", "FILE")
-    ] = "/etc/haproxy/haproxy.cfg"
     template: Annotated[
         str,
         Setting(
@@ -388,7 +384,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             is_live=True,
             parse=parse_route_table,
         ),
-    ] = {}
+    ] = msgspec.field(default_factory=dict)
     allowed_networks: Annotated[
         tuple[str, ...],
         Setting(
@@ -415,7 +411,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             is_live=True,
             parse=_parse_backend_tables,
         ),
-    ] = {}
+    ] = msgspec.field(default_factory=dict)
     haproxy: Annotated[
         RenderConfig,
         Setting(
@@ -425,11 +421,6 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
             parse=_parse_haproxy_table,
         ),
     ] = RenderConfig()
-
-    @property
-    def target(self) -> Path:
-        """The path of haproxy.cfg, with symbolic links resolved."""
-        return Path(os.path.realpath(self.config_path))
 
     def beside(self, name: str) -> Path:
         """Return the path of the state file `name`, which is in the same directory as haproxy.cfg.
@@ -586,6 +577,7 @@ class LbConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
                 () if self.validate_command else files_read_by(self.sockets.existing_master(), self.target)
             ),
             lambda: () if self.validate_command else validation_options(self.sockets.existing_master()),
+            is_haproxy=not self.validate_command,
         )
 
     def read_plain_template(self) -> bytes | None:

@@ -16,8 +16,6 @@ from gossip.agent.config.sources import explained_config
 from gossip.agent.config.systemd_unit import UNIT_PREFIX
 from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import ConfigError
-from gossip.safe_read import parse_toml, read_text
-from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import Merged, merge, replacement_warnings
 from gossip.settings.setting import Implied
 from gossip.settings.source import (
@@ -38,10 +36,8 @@ from lb.haproxy.render.renderer import (
     check_backends,
 )
 from lb.haproxy.render.routes import ALL, backends_of
+from lb.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
 
-ENVIRONMENT_PREFIX = "GOSSIP_LB_"
-TABLE = "lb"
-DEFAULT_FILE_NAME = "lb.toml"
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
@@ -84,12 +80,6 @@ def explained_agent_config(
     embedded = agent_file_sources(lb_config_file, environ)
     config, origins = explained_config(overrides, config_files, environ, embedded)
     return Merged(msgspec.structs.replace(config, tags=DEFAULT_TAGS | config.tags), origins)
-
-
-def find_settings_file(config_file: Path | None, environ: Mapping[str, str] | None = None) -> Path | None:
-    """Return the load balancer's settings file, if there is one. `config_file` is the value of the flag."""
-    environ = os.environ if environ is None else environ
-    return config_file or named_file(environ, LB_CONFIG) or default_file(environ, DEFAULT_FILE_NAME)
 
 
 def agent_file_sources(config_file: Path | None, environ: Mapping[str, str] | None = None) -> list[Source]:
@@ -230,10 +220,7 @@ def _with_implied_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
 
 def _read_file(path: Path) -> tuple[Source, Source]:
     """Return the embedded agent's settings and the load balancer's settings in the file at `path`."""
-    content = parse_toml(read_text(path, "configuration"), str(path))
-    table = content.pop(TABLE, {})
-    if not isinstance(table, dict):
-        raise ConfigError(f"{path}: {TABLE} must be a table: write [{TABLE}]")
+    content, table = read_settings_file(path)
     # --print-config prints the agent's unused setting `role` with an empty value.
     for key, value in content.items():
         if value != "" and setting_of_key(LbConfig, key, value):

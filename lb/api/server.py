@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from gossip.agent.ipc.listener import open_unix_listener
 from gossip.errors import ConfigError, StartError
+from lb.locations import SOCKET_NAME as SOCKET_NAME  # noqa: PLC0414
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -14,8 +15,6 @@ if TYPE_CHECKING:
     from gossip.agent.http.message import Routes
 
 log = logging.getLogger("lb")
-
-SOCKET_NAME = ".lb.control"
 
 
 async def serve(path: Path, routes: Routes) -> None:

@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from gossip.cli.control_client import RequestRejectedError, request_control
-from gossip.errors import ConfigError
-from lb.api.server import SOCKET_NAME
-from lb.config_loader import load_haproxy_access
+from gossip.errors import CommandFailedError, ConfigError
+from lb.locations import load_location
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
@@ -27,7 +26,9 @@ def request_balancer(
         ConfigError: a setting is invalid, or `path` names an unknown member or change.
         CommandFailedError: the load balancer cannot be reached, or cannot carry out the request.
     """
-    socket = str(load_haproxy_access(flags, lb_config_file, os.environ).target.with_name(SOCKET_NAME))
+    if method != "GET":
+        _validate_settings(flags, lb_config_file)
+    socket = str(load_location(flags, lb_config_file, os.environ).control_socket)
     try:
         body = request_control(
             socket, method, path, max_bytes=MAX_RESPONSE_BYTES, peer="gossip-lb", advice=ADVICE
@@ -36,4 +37,14 @@ def request_balancer(
         if error.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
             raise ConfigError(str(error)) from None
         raise
+    except CommandFailedError:
+        _validate_settings(flags, lb_config_file)
+        raise
     return json.loads(body)
+
+
+def _validate_settings(flags: dict[str, object], lb_config_file: Path | None) -> None:
+    """Raise `ConfigError` for an invalid setting. A misspelt `config_path` would select the wrong socket."""
+    from lb.config_loader import load_haproxy_access  # this import costs more than a whole request
+
+    load_haproxy_access(flags, lb_config_file, os.environ)

@@ -40,11 +40,9 @@ lb_config_option = click.option(
 
 def _socket_flags() -> Iterable[click.Parameter]:
     """Return the flag ``--config-path``. The control socket is in the directory of that file."""
-    from lb.config import LbConfig
+    from lb.locations import Location
 
-    return setting_flags(
-        LbConfig, set(LbConfig.__struct_fields__) - {"config_path"}, prefix=ENVIRONMENT_PREFIX
-    )
+    return setting_flags(Location, prefix=ENVIRONMENT_PREFIX)
 
 
 @documented(

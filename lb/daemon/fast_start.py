@@ -23,7 +23,8 @@ from gossip.atomic_file import WRITE_PERMISSION_BITS
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
 from lb.config import LbConfig
-from lb.config_loader import ENVIRONMENT_PREFIX, UNIT_MASTER_SOCKET, find_settings_file, load_haproxy_access
+from lb.config_loader import UNIT_MASTER_SOCKET, load_haproxy_access
+from lb.locations import ENVIRONMENT_PREFIX, find_settings_file
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 

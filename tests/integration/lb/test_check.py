@@ -7,7 +7,6 @@ import time
 import pytest
 import trio
 
-from lb.api.server import SOCKET_NAME
 from lb.cli import run as gossip_lb
 from lb.cli.api_client import request_balancer
 from lb.cli.format_status import format_status, read_status
@@ -17,6 +16,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.master_process import version_of
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
+from lb.locations import SOCKET_NAME
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.integration.lb.run_harness import balancing
 from tests.support.abilities import missing
