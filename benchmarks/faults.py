@@ -12,24 +12,39 @@ from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from itertools import pairwise, product
+from multiprocessing import Manager
 from pathlib import Path
+from threading import Barrier
 from typing import NamedTuple
 
-from tests.e2e.traffic.shop import BROKEN, FAULTS, HOSTS, LONG_OUTAGE, SHORT_OUTAGE, Shop, open_shop
-from tests.support.load import HTTP_PORT, Exchange
+from tests.e2e.traffic.shop import (
+    AMPLE_THREADS,
+    BROKEN,
+    CLIENT_TIMEOUT,
+    FAULTS,
+    FEW_THREADS,
+    HOSTS,
+    LONG_OUTAGE,
+    SHORT_OUTAGE,
+    Shop,
+    open_shop,
+)
+from tests.support.load import HTTP_PORT, Exchange, Load
 from tests.support.paths import ROOT
 from tests.support.site import APPLICATION_PORT, Site
 from tests.support.waiting import accepts_connections, eventually
 
 OUTAGES = {"short-outage": SHORT_OUTAGE, "long-outage": LONG_OUTAGE}
-CASES = (*FAULTS, "broken-url", *OUTAGES)
+UTILIZATIONS = {"load-50": 0.5, "load-90": 0.9}
+"""The cases in which the hosts have few threads, and one host answers 500 at once."""
+CASES = (*FAULTS, *UTILIZATIONS, "broken-url", *OUTAGES)
 BALANCERS = ("gossip-lb", "haproxy", "nginx")
 RATE = 100
 WARM_UP_REQUESTS = 3 * RATE
+START_TIMEOUT = 180.0
 BROKEN_SHARE = 0.2
-CLIENT_TIMEOUT = 5.0
 MIN_ABSENCE = 1.0
-"""A host is out once it gets no request for this many seconds. In rotation, it gets 25 in each second."""
+"""A host is out once it gets no request for this many seconds. In rotation, it gets 12 or more per second."""
 NGINX = """daemon off; master_process off; pid nginx.pid; events {{ worker_connections 1000; }}
 http {{
     access_log off;
@@ -55,12 +70,6 @@ class Cell(NamedTuple):
     version: str
 
 
-def remove_gossip(site: Site) -> None:
-    """Leave only the applications and HAProxy running."""
-    for member in (*site.balancers, *site.hosts):
-        member.kill_daemon()
-
-
 def replace_haproxy_with_nginx(site: Site) -> None:
     """Run nginx on the address of each load balancer."""
     servers = " ".join(f"server {host.address}:{APPLICATION_PORT} max_fails=3;" for host in site.hosts)
@@ -79,10 +88,10 @@ def format_failures(exchanges: list[Exchange]) -> str:
     return f"{failed:,} of {len(exchanges):,} ({failed / len(exchanges):.2%})"
 
 
-def measure_failing_host(shop: Shop, fault: str, seconds: float) -> str:
+def measure_failing_host(shop: Shop, load: Load, fault: str, seconds: float) -> str:
     """Give one host `fault` for `seconds`."""
     host = shop.site.hosts[0]
-    with shop.load(RATE, timeout=CLIENT_TIMEOUT) as load:
+    with load:
         load.wait_for(WARM_UP_REQUESTS)
         began = time.time()
         host.inject(fault)
@@ -111,26 +120,36 @@ def measure_outage(shop: Shop, seconds: float) -> str:
     return f"served {outage.recovery:.1f} s after an outage of {seconds} s; {reached}"
 
 
-def measure(cell: Cell, seconds: float) -> str:
+def measure(cell: Cell, seconds: float, all_started: Barrier) -> str:
     """Return the table's row for `cell`. This changes the PATH, so each cell needs its own process."""
     folders = ROOT / ".haproxy" / cell.version, os.environ["PATH"], *ROOT.glob(".peers/usr/*bin")
     os.environ["PATH"] = os.pathsep.join(map(str, folders))
-    with tempfile.TemporaryDirectory() as folder, open_shop(Path(folder)) as shop:
+    threads = FEW_THREADS if cell.case in UTILIZATIONS else AMPLE_THREADS
+    with tempfile.TemporaryDirectory() as folder, open_shop(Path(folder), threads) as shop:
         version = shop.site.balancers[0].ask_haproxy("show version").strip().partition("-")[0]
         if cell.balancer != "gossip-lb":
-            remove_gossip(shop.site)
+            shop.remove_gossip()
         if cell.balancer == "nginx":
             replace_haproxy_with_nginx(shop.site)
             version = ""
+        all_started.wait(START_TIMEOUT)  # the start of a site would take CPU time from the running cells
         idle_before, began = idle_seconds(), time.monotonic()
         if cell.case in FAULTS:
-            result = measure_failing_host(shop, cell.case, seconds)
+            result = measure_failing_host(shop, shop.load(RATE, timeout=CLIENT_TIMEOUT), cell.case, seconds)
+        elif cell.case in UTILIZATIONS:
+            result = measure_failing_host(shop, shop.load_at(UTILIZATIONS[cell.case]), "fails-fast", seconds)
         elif cell.case in OUTAGES:
             result = measure_outage(shop, OUTAGES[cell.case])
         else:
             result = measure_broken_url(shop, seconds)
         idle_cores = (idle_seconds() - idle_before) / (time.monotonic() - began)
     return f"| {cell.case} | {cell.balancer} | {version} | {result} | {idle_cores:.1f} |"
+
+
+def measure_together(cells: list[Cell], seconds: float) -> Iterator[str]:
+    """Run `cells` at the same time, and yield their rows."""
+    with Manager() as manager, ProcessPoolExecutor(len(cells), max_tasks_per_child=1) as pool:
+        yield from pool.map(partial(measure, seconds=seconds, all_started=manager.Barrier(len(cells))), cells)
 
 
 def idle_seconds() -> float:
@@ -163,10 +182,10 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=120, help="of each fault [default: %(default)s]")
     parser.add_argument("--jobs", type=int, default=4, help="cells that run at once [default: %(default)s]")
     options = parser.parse_args()
-    cells = select_cells(options.cases, options.balancers, options.haproxy)
+    cells = list(select_cells(options.cases, options.balancers, options.haproxy))
     print("| case | load balancer | HAProxy | result | idle cores |\n|---|---|---|---|--:|", flush=True)
-    with ProcessPoolExecutor(options.jobs, max_tasks_per_child=1) as pool:
-        for row in pool.map(partial(measure, seconds=options.seconds), cells):
+    for first in range(0, len(cells), options.jobs):
+        for row in measure_together(cells[first : first + options.jobs], options.seconds):
             print(row, flush=True)
 
 

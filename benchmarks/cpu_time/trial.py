@@ -32,7 +32,7 @@ Figures = dict[str, float]
 SERVERS, MEMBERS = 100, 5000
 RATE = 200
 """Requests per second. Each server gets a request in every few polls."""
-WARM_UP, PERIOD = 8.0, 30.0
+WARM_UP, PERIOD = 6.0, 30.0
 """Seconds before and of a measurement. gossip-lb's slowest periodic task runs once in `PERIOD`."""
 REPEATS = 11
 ANNOUNCE_INTERVAL = 0.0005
@@ -85,6 +85,7 @@ def measure_agent(site: Site, tree: Path) -> Figures:
     _surround(agent, MEMBERS, {"role": "backend"})
     peer = _Peer(agent)
     peer.drain_broadcasts()
+    time.sleep(WARM_UP)
     title = f"An agent at rest among {MEMBERS:,} members"
     figures = {f"{title}, ms/s": _daemon_usage(agent, PERIOD / 2)}
     peer.announce_failed_member()

@@ -21,8 +21,12 @@ HOSTS, BALANCERS = 4, 2
 MAX_UNAVAILABLE = 1
 """What the default of 25% means for four hosts."""
 FAULTS = ("answers-500", "drops-all", "truncates", "hangs")
-GUNICORN = "--threads 1000"
+AMPLE_THREADS = 1000
 """With fewer threads, pages that hang would occupy them all, and the health check would notice the fault."""
+FEW_THREADS, PAGE_SECONDS = 10, 0.4
+CAPACITY = HOSTS * FEW_THREADS / PAGE_SECONDS
+"""Requests per second that a shop with `FEW_THREADS` can serve. Its pages wait, and need little CPU time."""
+CLIENT_TIMEOUT = 5.0
 BROKEN = "broken"
 """The kind of the requests for the URL that fails on every host."""
 UP_TIMEOUT = 15
@@ -66,15 +70,26 @@ class Shop:
     def __init__(self, site: Site, database: Database) -> None:
         self.site, self.database = site, database
 
-    def load(self, rate: float = 100, *, broken_share: float = 0.0, **options: float) -> Load:
+    def load(
+        self, rate: float = 100, *, broken_share: float = 0.0, path: str = "/", **options: float
+    ) -> Load:
         """Return a load of `rate` requests per second. A quarter of the good requests is POSTs."""
         good = rate * (1 - broken_share)
         traffic = [
-            Traffic("GET", 0.75 * good, Http("GET")),
-            Traffic("POST", 0.25 * good, Http("POST")),
+            Traffic("GET", 0.75 * good, Http("GET", path)),
+            Traffic("POST", 0.25 * good, Http("POST", path)),
             Traffic(BROKEN, rate * broken_share, Http("GET", "/broken")),
         ]
         return self.site.load([each for each in traffic if each.rate], **options)
+
+    def load_at(self, utilization: float) -> Load:
+        """Return a load that uses this share of `CAPACITY`, from clients that give up."""
+        return self.load(utilization * CAPACITY, path=f"/{PAGE_SECONDS}", timeout=CLIENT_TIMEOUT)
+
+    def remove_gossip(self) -> None:
+        """Leave only the applications and HAProxy running."""
+        for member in (*self.site.balancers, *self.site.hosts):
+            member.kill_daemon()
 
     def start_rollout(self, release: str, *options: str) -> list[forked.Process]:
         """Start `gossip deploy` on all hosts at once."""
@@ -124,7 +139,7 @@ class Shop:
 
 
 @contextmanager
-def open_shop(folder: Path) -> Iterator[Shop]:
+def open_shop(folder: Path, threads: int = AMPLE_THREADS) -> Iterator[Shop]:
     """Start the shop with default settings and the `haproxy` on the PATH, and stop it afterwards."""
     database = Database(folder)
     database.start()
@@ -132,7 +147,9 @@ def open_shop(folder: Path) -> Iterator[Shop]:
         with Site(folder) as site:
             for _ in range(BALANCERS):
                 site.add_balancer()
-            site.add_hosts(HOSTS, env={"DATABASE": str(database.path), "GUNICORN_CMD_ARGS": GUNICORN})
+            site.add_hosts(
+                HOSTS, env={"DATABASE": str(database.path), "GUNICORN_CMD_ARGS": f"--threads {threads}"}
+            )
             site.wait_until_idle()
             yield Shop(site, database)
     finally:

@@ -8,7 +8,9 @@ import pytest
 
 from tests.e2e.traffic.shop import (
     BROKEN,
+    CAPACITY,
     FAULTS,
+    FEW_THREADS,
     HOSTS,
     LONG_OUTAGE,
     MAX_UNAVAILABLE,
@@ -143,3 +145,25 @@ def test_long_polls_eject_no_host(shop: Shop) -> None:
         load.wait_for(200)
     assert load.problems == {}
     assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)
+
+
+@soak
+def test_ejection_at_a_peak_does_no_more_harm_than_plain_haproxy(tmp_path_factory, show) -> None:
+    utilization, seconds = 0.9, 120
+    with (
+        open_shop(tmp_path_factory.mktemp("ours"), FEW_THREADS) as ours,
+        open_shop(tmp_path_factory.mktemp("plain"), FEW_THREADS) as plain,
+    ):
+        plain.remove_gossip()
+        with ours.load_at(utilization) as our_load, plain.load_at(utilization) as plain_load:
+            our_load.wait_for(RATE)
+            for each in (ours, plain):
+                each.site.hosts[0].inject("fails-fast")
+            our_load.wait_for(round(seconds * utilization * CAPACITY))
+        show(f"gossip-lb: {our_load}; plain HAProxy: {plain_load}")
+        our_share, plain_share = (len(load.failures) / len(load.exchanges) for load in (our_load, plain_load))
+        assert our_share <= plain_share + 0.05, ours.site.balancers[0].log()
+
+        with ours.load_at(0.4):  # the peak is over
+            for balancer in ours.site.balancers:
+                wait_for_ejection(balancer, ours.site.hosts[0])

@@ -6,6 +6,7 @@
 | never-starts | the import never ends |
 | dies-late | gunicorn is killed 3 s after the import |
 | answers-500 | every page raises, while /healthz passes |
+| fails-fast | the same, without the delay that the path asks for |
 | hangs | no page responds, while /healthz passes |
 | drops-posts | a POST closes its connection without a response |
 | drops-all | every page closes its connection without a response |
@@ -90,6 +91,8 @@ def page(request, seconds: str = "0") -> HttpResponse:
     request.read()
     query_database()
     fault, connection = current_fault(), request.META["gunicorn.socket"]
+    if fault.startswith("fails-fast"):
+        raise RuntimeError("this page fails before it does any work")
     time.sleep(2 if fault.startswith("is-slow") else float(seconds))
     if fault.startswith("answers-404"):
         return HttpResponse(status=404)
