@@ -390,15 +390,15 @@ class Site:
         application: str | None = DJANGO,
         env: Mapping[str, str] | None = None,
         program: Sequence[str] = OURS,
+        address: str = "",
     ) -> Host:
         """Start an application and an agent that advertises it. `env` configures `django_site`."""
         number = len(self.hosts)
         name = name or f"web-{number + 1}"
         flags = {"retry-join": self._seeds(), "service": f"web={APPLICATION_PORT}", **(flags or {})}
+        address = address or f"{self.block}.{FIRST_HOST + number}"
         # A host's name may be any text, so it cannot name the directory.
-        host = Host(
-            name, f"{self.block}.{FIRST_HOST + number}", self.folder / f"host-{number + 1}", program, flags
-        )
+        host = Host(name, address, self.folder / f"host-{number + 1}", program, flags)
         host.env |= env or {}
         self.hosts.append(host)
         self._cleanup.callback(host.stop)

@@ -1,21 +1,19 @@
 """A TCP session survives what it survives under the same haproxy.cfg without gossip-lb."""
 
-import subprocess
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from http.client import HTTPConnection
 
 import pytest
 
-from tests.support.isolation import enter_private_network
+from tests.e2e.lb.outages import in_private_network, packet_loss, start_host
 from tests.support.site import TIMEOUT, Site
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.needs("netns", "iptables", "nginx")]
 
 MANAGED_PORT, PLAIN_PORT = 5000, 5001
-LOSS_TIME, CHECK_FAILURE_TIME = 5.0, 1.0
+LOSS_TIME, OUTAGE_TIME, CHECK_FAILURE_TIME = 5.0, 20.0, 1.0
 CONFIG = """global
     stats socket {folder}/a mode 600 level admin expose-fd listeners
 defaults
@@ -32,20 +30,6 @@ PLAIN = """listen plain
     bind {address}:5001
     server first HOST:8000 check
 """
-NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
-http { access_log off; keepalive_timeout 1h; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
-       uwsgi_temp_path .; scgi_temp_path .; server { listen HOST:8000; root .; } }
-"""
-
-
-def start_host(site):
-    """Start a host whose application keeps idle connections open."""
-    host = site.add_host(application=None)
-    (host.folder / "healthz").write_text("ok")
-    (host.folder / "name").write_text(host.name)
-    (host.folder / "nginx.conf").write_text(NGINX.replace("HOST", host.address))
-    host.serve("nginx", "-e", "stderr", "-p", str(host.folder), "-c", "nginx.conf")
-    return host
 
 
 def have_both_passed(balancer):
@@ -59,18 +43,7 @@ def name_behind(session):
     return session.getresponse().read().decode()
 
 
-@contextmanager
-def packet_loss(host):
-    rules = [("INPUT", side, host.address, "-j", "DROP") for side in ("-d", "-s")]
-    for rule in rules:
-        subprocess.run(["iptables", "-A", *rule], check=True)
-    yield
-    for rule in rules:
-        subprocess.run(["iptables", "-D", *rule], check=True)
-
-
 def run_faults(folder, options):
-    enter_private_network()
     with Site(folder) as site, ExitStack() as stack:
         config = CONFIG.replace("OPTIONS", options) + PLAIN.replace("HOST", f"{site.block}.11")
         balancer = site.add_balancer(flags={"backend": "web"}, config=config)
@@ -91,6 +64,17 @@ def run_faults(folder, options):
             time.sleep(LOSS_TIME)  # the length of the fault
         assert [name_behind(session) for session in sessions] == [host.name] * 2
 
+        if not options:  # otherwise the operator has asked HAProxy to close the sessions
+            site.wait_until_idle()
+            with packet_loss(host):
+                time.sleep(OUTAGE_TIME)
+                eventually(
+                    lambda: f"server {host.name} " not in balancer.config.read_text(),
+                    TIMEOUT,
+                    balancer.status,
+                )
+            assert [name_behind(session) for session in sessions] == [host.name] * 2
+
         site.wait_until_idle()
         (host.folder / "healthz").unlink()
         time.sleep(CHECK_FAILURE_TIME)
@@ -100,7 +84,4 @@ def run_faults(folder, options):
 
 @pytest.mark.parametrize("options", ["", "default-server inter 5s fall 3 on-marked-down shutdown-sessions"])
 def test_a_session_survives_packet_loss_and_a_short_failure_of_the_check(tmp_path, monkeypatch, options):
-    # A forked program would run in the network namespace of the fork server.
-    monkeypatch.setattr("tests.support.forked.is_ours", lambda _command: False)
-    with ThreadPoolExecutor(1) as thread:  # only this thread enters the namespace
-        thread.submit(run_faults, tmp_path, options).result()
+    in_private_network(monkeypatch, run_faults, tmp_path, options)
