@@ -273,3 +273,12 @@ def test_dead_hosts_of_an_older_release_are_not_a_shared_outage():
     for name in "ac":
         balancer.show(name, DOWN)
     assert stopped(balancer) == ["v2"]
+
+
+def test_two_stray_errors_on_a_quiet_host_are_not_an_old_outage():
+    balancer = Balancer(2)
+    balancer.serve("a", 2, 2)
+    balancer.serve("b", 2)
+    deploy_on_a(balancer)
+    traffic(balancer, a=200, b=0)
+    assert stopped(balancer) == ["v2"]
