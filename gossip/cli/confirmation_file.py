@@ -1,17 +1,14 @@
 """Stores the first success of ``gossip ready --remember``, until the container or the machine restarts."""
 
-import os
 from contextlib import suppress
 from pathlib import Path
-from zlib import crc32
 
 import msgspec
 
-from gossip.agent.state.holds_file import PRIVATE, SHARED_MEMORY, boot_id, is_private
 from gossip.atomic_file import replace_file
+from gossip.cli.repeated_ready import link_path, read_private, state_path
 from gossip.deploy.ready import Confirmation
-
-MAX_BYTES = 65536
+from gossip.runtime_directory import boot_id, make_private
 
 
 class _Saved(msgspec.Struct):
@@ -21,20 +18,15 @@ class _Saved(msgspec.Struct):
 
 def confirmation_path(subject: str) -> Path:
     """Return the file for `subject`, a text that identifies the agent and the services."""
-    directory = Path(os.environ.get("XDG_RUNTIME_DIR") or SHARED_MEMORY, f"gossip-ready-{os.geteuid()}")
-    if not os.access(directory.parent, os.W_OK):
-        directory = Path(SHARED_MEMORY, directory.name)
-    return directory / f"{crc32(subject.encode(errors='replace')):08x}.json"
+    return Path(state_path(subject, ".json"))
 
 
 def load_confirmation(path: Path) -> Confirmation | None:
     """Return the saved confirmation, or None if it is missing, damaged or from before a restart."""
     with suppress(OSError, msgspec.MsgspecError, UnicodeError):
-        if is_private(path.parent):
-            with path.open("rb") as file:
-                saved = msgspec.json.decode(file.read(MAX_BYTES), type=_Saved)
-            if saved.boot == boot_id():
-                return saved.confirmation
+        saved = msgspec.json.decode(read_private(str(path)), type=_Saved)
+        if saved.boot == boot_id():
+            return saved.confirmation
     return None
 
 
@@ -44,7 +36,11 @@ def save_confirmation(path: Path, confirmation: Confirmation) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    path.parent.mkdir(mode=PRIVATE, exist_ok=True)
-    if not is_private(path.parent):
-        raise PermissionError(f"another user can write to {path.parent}")
+    make_private(path.parent)
     replace_file(path, msgspec.json.encode(_Saved(boot_id(), confirmation)), prefix=f".{path.name}.")
+
+
+def link_command_line(path: Path) -> None:
+    """Let `gossip.cli.repeated_ready` find the confirmation at `path` from this process's command line."""
+    with suppress(OSError):  # the link exists, or the next check takes longer
+        Path(link_path()).symlink_to(path.name)

@@ -16,6 +16,11 @@ def main() -> int:
 
         if command := command_in(sys.argv[1:]):
             return run_command(command)
+    if sys.argv[1:2] == ["ready"]:
+        from gossip.cli.repeated_ready import repeat_check
+
+        if repeat_check():
+            return 0
     from gossip.cli.process import run_in_process
 
     return run_in_process(lambda: run(sys.argv[1:]))

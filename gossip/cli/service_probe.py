@@ -7,13 +7,12 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from sys import byteorder
 
+from gossip.cli.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.host_port import host_port
 
-CONNECT_TIMEOUT = 1.0
-RESPONSE_TIMEOUT = 3.0
 _LISTEN = "0A"
 
 
@@ -62,33 +61,21 @@ def _request(
     connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str]
 ) -> ProbeResult:
     """Request `check` over `connection`."""
-    from http.client import HTTPConnection, HTTPException  # slow to import, and needed only with --check
-    from urllib.parse import urlsplit
-
-    where, url = host_port(*endpoint), urlsplit(check)
-    path = (url.path or "/") + (f"?{url.query}" if url.query else "")
-    sent = {"Host": where, "User-Agent": "gossip-deploy"} | {n.title(): value for n, value in headers.items()}
-    if url.netloc:
-        sent["Host"] = url.netloc
-    request = f"GET {path} at {where}"
-    client = HTTPConnection(*endpoint)
-    client.sock = connection
-    connection.settimeout(RESPONSE_TIMEOUT)
+    sent = CheckRequest(endpoint, check, dict(headers))
+    request = f"GET {sent.path} at {host_port(*endpoint)}"
     try:
-        client.request("GET", path, headers=sent)
-        with client.getresponse() as response:
-            status = response.status
+        status = sent.send(connection)
     except TimeoutError:
         return ProbeResult(f"{request} gets no response")
     except OSError as error:
         return ProbeResult(f"{request} fails: {os_reason(error)}")
-    except HTTPException:
-        return ProbeResult(f"{request} gets a response that is not HTTP")
     except ValueError:
         return ProbeResult(
             f"{request} cannot be sent: the load balancer's health check has an invalid header"
         )
-    return _result(request, status, sent["Host"])
+    if status is None:
+        return ProbeResult(f"{request} gets a response that is not HTTP")
+    return _result(request, status, sent.headers["Host"])
 
 
 def _result(request: str, status: int, host: str) -> ProbeResult:
@@ -96,7 +83,7 @@ def _result(request: str, status: int, host: str) -> ProbeResult:
         return ProbeResult(
             f"{request} returns 400 for the Host {host} (--check http://HOST/PATH sends another)"
         )
-    if not 200 <= status < 400:
+    if status not in PASSING:
         return ProbeResult(f"{request} returns {status}")
     if status >= 300:
         advice = "give --check a path that returns 200"

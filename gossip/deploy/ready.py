@@ -74,8 +74,8 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     return Confirmation(message, me.host, probes)
 
 
-async def still_ready(host: DeployHost, earlier: Confirmation) -> str:
-    """Probe the services of an `earlier` success, and return what is true. No load balancer is involved.
+async def still_ready(host: DeployHost, earlier: Confirmation) -> None:
+    """Probe the services of an `earlier` success. No load balancer is involved.
 
     Raises:
         RolloutError: a service does not accept connections, or fails its ``--check``.
@@ -89,7 +89,6 @@ async def still_ready(host: DeployHost, earlier: Confirmation) -> str:
                 problem = await _probe_again(host, earlier, own_address)
     if problem:
         raise RolloutError(Result.UNHEALTHY, problem)
-    return f"the local check passes (at the first success: {earlier.message})"
 
 
 async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str) -> str:

@@ -3,11 +3,11 @@
 import marshal
 import os
 
+from gossip.kernel_files import process_fields, read_file
 from gossip.run.recipients import Process
 
-MAX_READ = 8192
 _STATE, _PARENT, _IGNORED, _CAUGHT = 0, 1, 30, 31
-"""Fields of /proc/PID/stat, counted from the field after the command's name."""
+"""Indexes into `process_fields`."""
 
 
 def read_processes(root: int) -> list[Process]:
@@ -44,7 +44,7 @@ def may_own_socket(root: int, inodes: list[str]) -> bool:
 
 def is_running(pid: int) -> bool:
     """Return whether the process exists and is not a zombie."""
-    fields = _stat(pid)
+    fields = process_fields(pid)
     return bool(fields) and fields[_STATE] != "Z"
 
 
@@ -61,15 +61,6 @@ def owner_of(pid: int) -> tuple[int, int]:
     return user, group
 
 
-def read_file(path: str) -> str:
-    """Return the beginning of one of the kernel's files, or "" if the file cannot be read."""
-    try:
-        with open(path, "rb") as file:  # noqa: PTH123
-            return os.fsdecode(file.read(MAX_READ))
-    except OSError:
-        return ""
-
-
 def _all_pids() -> list[int]:
     try:
         return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208
@@ -79,7 +70,7 @@ def _all_pids() -> list[int]:
 
 def _descendants(root: int) -> dict[int, list[str]]:
     """Return the fields of `root` and of its descendants. Each process comes before its children."""
-    stats = {pid: fields for pid in _all_pids() if (fields := _stat(pid))}
+    stats = {pid: fields for pid in _all_pids() if (fields := process_fields(pid))}
     found = {}
     pending = [root] if root in stats else []
     while pending:
@@ -87,10 +78,6 @@ def _descendants(root: int) -> dict[int, list[str]]:
         found[pid] = stats.pop(pid)
         pending += [child for child, fields in stats.items() if int(fields[_PARENT]) == pid]
     return found
-
-
-def _stat(pid: int) -> list[str]:
-    return read_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
 
 
 def _pipe(files: dict[str, str] | None, descriptor: str) -> str | None:

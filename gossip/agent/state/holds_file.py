@@ -15,11 +15,9 @@ from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.atomic_file import replace_file
 from gossip.drain.holds import Phase, holds_in, with_holds
 from gossip.drain.releases import deploy_tags, release_tags
+from gossip.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
 
 MAX_BYTES = 4096
-PRIVATE = 0o700
-SHARED_MEMORY = "/dev/shm"  # noqa: S108 - see is_private
-"""A directory that is writable even in a container with a read-only or empty root file system."""
 
 
 def holds_path(environ: Mapping[str, str], name: str, address: str) -> Path:
@@ -66,23 +64,5 @@ def save_tags(path: Path, all_tags: Mapping[str, str]) -> None:
     if not tags:
         path.unlink(missing_ok=True)
         return
-    path.parent.mkdir(mode=PRIVATE, exist_ok=True)
-    if not is_private(path.parent):
-        raise PermissionError(f"another user can write to {path.parent}")
+    make_private(path.parent)
     replace_file(path, json.dumps({"boot": boot_id(), "holds": tags}).encode(), prefix=f".{path.name}.")
-
-
-def is_private(directory: Path) -> bool:
-    """Return whether only this user can write to `directory`."""
-    status = directory.stat()
-    return status.st_uid == os.geteuid() and not status.st_mode & 0o022
-
-
-def boot_id() -> str:
-    """Return a text that changes when the machine reboots, or when this container restarts."""
-    parts = []
-    with suppress(OSError):
-        parts.append(Path("/proc/sys/kernel/random/boot_id").read_text("ascii").strip())
-    with suppress(OSError, IndexError):  # the start time of the first process
-        parts.append(Path("/proc/1/stat").read_text("utf-8", "replace").rpartition(")")[2].split()[19])
-    return " ".join(parts)

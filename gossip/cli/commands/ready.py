@@ -10,12 +10,15 @@ from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options
-from gossip.errors import CommandFailedError, os_reason
+from gossip.errors import CommandFailedError, GossipError, os_reason
 from gossip.escape import one_line
+from gossip.ipc.client import Client
 
 if TYPE_CHECKING:
     from gossip.deploy.host import DeployHost
     from gossip.deploy.outcome import Options
+
+MAX_NETWORK_PROBLEMS = 2
 
 
 @documented(
@@ -50,7 +53,7 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     """
     from gossip.cli.deploy_host import RealHost, run_blocking  # `gossip --help` must not pay for these
     from gossip.deploy.host import AgentLostError
-    from gossip.deploy.outcome import Options, RolloutError
+    from gossip.deploy.outcome import Options, Result, RolloutError
     from gossip.deploy.ready import ready
     from gossip.drain.targets import parse_target
     from gossip.ipc.address import parse_agent_address
@@ -65,24 +68,45 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
         else:
             message = run_blocking(ready(host, options)).message
     except RolloutError as error:
-        raise CommandFailedError(f"not ready: {error}") from None
+        is_local = error.result is Result.UNHEALTHY
+        causes = [] if is_local else _network_problems(rpc_addr, rpc_auth)
+        raise CommandFailedError("; ".join([f"not ready: {error}", *causes])) from None
     except AgentLostError as error:
         raise CommandFailedError(f"not ready: the agent does not respond: {error}") from None
     click.echo(f"ready: {one_line(message)}")
     return DONE
 
 
+def _network_problems(rpc_addr: str, rpc_auth: str) -> list[str]:
+    """Return what the agent has found wrong with the network. That may be why no load balancer confirms."""
+    try:
+        with Client(rpc_addr, auth_key=rpc_auth) as client:
+            problems = client.stats().get("network", {})
+    except GossipError:
+        return []
+    return [one_line(problem) for problem in problems.values()][:MAX_NETWORK_PROBLEMS]
+
+
 async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> str:
     """Query the load balancers unless an earlier command has succeeded. Return what is true."""
-    from gossip.cli.confirmation_file import confirmation_path, load_confirmation, save_confirmation
+    from gossip.cli.confirmation_file import (
+        confirmation_path,
+        link_command_line,
+        load_confirmation,
+        save_confirmation,
+    )
+    from gossip.cli.repeated_ready import repeated_message
     from gossip.deploy.ready import ready, still_ready
 
     path = confirmation_path(f"{rpc_addr} {options.services} {options.check} {options.soak}")
     if (earlier := load_confirmation(path)) is not None:
-        return await still_ready(host, earlier)
+        await still_ready(host, earlier)
+        link_command_line(path)
+        return repeated_message(earlier.message)
     confirmation = await ready(host, options)
     try:
         save_confirmation(path, confirmation)
+        link_command_line(path)
     except OSError as error:
         advice = "set XDG_RUNTIME_DIR to a writable directory"
         host.log(f"warning: cannot remember this success in {path.parent}: {os_reason(error)}: {advice}")

@@ -42,6 +42,7 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
     assert host.gossip("ready", "--remember").returncode == 0
 
     (file,) = host.folder.glob("gossip-ready-*/*.json")
+    assert [link.resolve() for link in file.parent.glob("*.link")] == [file] * 2, "one for each command line"
     saved = file.read_text()
     for unusable in (json.dumps(json.loads(saved) | {"boot": "before a restart"}), saved[:-9]):
         file.write_text(unusable)

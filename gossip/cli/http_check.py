@@ -1,0 +1,64 @@
+"""Sends the request of ``--check``. Importing `http.client` would cost more than the whole health check."""
+
+import _socket
+
+from gossip.host_port import host_port
+
+CONNECT_TIMEOUT = 1.0
+RESPONSE_TIMEOUT = 3.0
+PASSING = range(200, 400)
+"""The status codes with which a check passes."""
+MAX_HEAD_BYTES = 2**20
+READ_SIZE = 65536
+
+
+class CheckRequest:
+    """The request for `check`: a path, or an ``http://`` URL whose host replaces the Host header."""
+
+    def __init__(self, endpoint: tuple[str, int], check: str, headers: dict[str, str]) -> None:
+        self.headers = {"Host": host_port(*endpoint), "User-Agent": "gossip-deploy"}
+        self.headers |= {name.title(): value for name, value in headers.items()}
+        location, _, query = check.removeprefix("http://").partition("#")[0].partition("?")
+        host, _, path = location.partition("/")
+        if host:
+            self.headers["Host"] = host
+        self.path = f"/{path}?{query}" if query else f"/{path}"
+
+    def send(self, connection: _socket.socket) -> int | None:
+        """Send the request. Return the response's status, or None if the response is not HTTP.
+
+        Raises:
+            ValueError: a header cannot be sent.
+            OSError: the connection has failed, or the server was silent for `RESPONSE_TIMEOUT`.
+        """
+        lines = [f"GET {self.path} HTTP/1.1", *(f"{name}: {value}" for name, value in self.headers.items())]
+        if any("\r" in line or "\n" in line for line in lines):
+            raise ValueError("a header contains a line break")
+        connection.settimeout(RESPONSE_TIMEOUT)
+        connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1"))
+        return _read_status(connection)
+
+
+def _read_status(connection: _socket.socket) -> int | None:
+    """Read until the headers of the final response end, so that the server can finish writing them."""
+    received = b""
+    while len(received) < MAX_HEAD_BYTES:
+        data = connection.recv(READ_SIZE)
+        if not data and not received:
+            raise ConnectionError("the server closed the connection without a response")
+        received += data
+        *heads, rest = received.replace(b"\r", b"").split(b"\n\n")
+        for status in map(_status_of, heads):
+            if status is None or status >= PASSING.start:  # skips interim responses, such as Early Hints
+                return status
+        is_other_protocol = b"\n" in rest and _status_of(rest) is None
+        if not data or is_other_protocol:
+            return _status_of(rest)
+    return None
+
+
+def _status_of(head: bytes) -> int | None:
+    match head.split(maxsplit=2):
+        case [version, code, *_] if version.startswith(b"HTTP/") and len(code) == 3 and code.isdigit():
+            return int(code)
+    return None

@@ -1,0 +1,110 @@
+"""A repeated ``gossip ready --remember``, and its HTTP request."""
+
+import socket
+import subprocess
+import sys
+import threading
+from contextlib import suppress
+
+import pytest
+
+from gossip.cli.confirmation_file import confirmation_path, link_command_line, save_confirmation
+from gossip.cli.http_check import MAX_HEAD_BYTES, CheckRequest
+from gossip.cli.repeated_ready import repeat_check
+from gossip.cli.service_probe import probe
+from gossip.deploy.ready import Confirmation, Probe
+from tests.support.paths import ROOT
+
+ARGUMENTS = ["ready", "--remember", "--soak", "10s", "--check", "/health"]
+
+
+class Server:
+    """Answers every request with `response`."""
+
+    def __init__(self, listener):
+        self.listener = listener
+        self.endpoint = listener.getsockname()
+        self.response = b"HTTP/1.1 200 OK\r\n\r\n"
+        self.requests = []
+
+    def serve(self):
+        with suppress(OSError):
+            while True:
+                with self.listener.accept()[0] as connection:
+                    self.requests.append(connection.recv(4096))
+                    connection.sendall(self.response)
+
+
+@pytest.fixture
+def server():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        made = Server(listener)
+        thread = threading.Thread(target=made.serve)
+        thread.start()
+        yield made
+        listener.shutdown(socket.SHUT_RDWR)
+        thread.join()
+
+
+@pytest.fixture
+def saved(server, tmp_path, monkeypatch):
+    """The file of an earlier success of `ARGUMENTS`."""
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    monkeypatch.setattr(sys, "argv", ["gossip", *ARGUMENTS])
+    path = confirmation_path("web")
+    probes = (Probe(*server.endpoint, ("/health",), {"host": "shop"}),)
+    save_confirmation(path, Confirmation("web in rotation at lb", server.endpoint[0], probes))
+    link_command_line(path)
+    return path
+
+
+def test_repeated_check_sends_its_request_without_importing_a_slow_module(saved, server):
+    code = """import sys
+sys.path.insert(0, sys.argv.pop(1))
+from gossip.cli.main import main
+print(main(), *sys.modules.keys() & {"collections", "enum", "re", "typing", "encodings.idna"})"""
+    output = subprocess.check_output([sys.executable, "-IS", "-c", code, ROOT, *ARGUMENTS], text=True)
+    assert output == "ready: the local check passes (at the first success: web in rotation at lb)\n0\n"
+    assert server.requests == [b"GET /health HTTP/1.1\r\nHost: shop\r\nUser-Agent: gossip-deploy\r\n\r\n"]
+
+
+@pytest.mark.parametrize("change", ["status", "arguments", "agent", "permissions"])
+def test_any_change_leaves_the_check_to_the_full_command(saved, server, monkeypatch, change):
+    assert repeat_check()
+    match change:
+        case "status":
+            server.response = b"HTTP/1.1 500 Error\r\n\r\n"
+        case "arguments":
+            sys.argv.remove("--remember")
+        case "agent":
+            monkeypatch.setenv("SERF_RPC_ADDR", "unix:/other")
+        case "permissions":
+            saved.parent.chmod(0o777)
+    assert not repeat_check()
+
+
+@pytest.mark.parametrize(
+    ("response", "problem"),
+    [
+        (b"HTTP/1.0 200\n\nbody\n\n", ""),
+        (b"HTTP/1.0 200 OK\r\n", ""),
+        (b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 503 No\r\n\r\n", "returns 503"),
+        (b"", "without a response"),
+        (b"220 200 mail\r\n", "not HTTP"),
+        (b"HTTP/1.1 2000\r\n\r\n", "not HTTP"),
+        pytest.param(b"HTTP/1.1 200 " + b"x" * MAX_HEAD_BYTES, "not HTTP", id="endless"),
+    ],
+)
+def test_check_judges_the_final_response(server, response, problem):
+    server.response = response
+    found = probe(server.endpoint, "/", {}).problem
+    assert (bool(found), found.endswith(problem)) == (bool(problem), True), found
+
+
+@pytest.mark.parametrize(
+    ("check", "host", "path"),
+    [("/a/b?to=http://c#d", "[::1]:80", "/a/b?to=http://c"), ("http://shop:81?a=/", "shop:81", "/?a=/")],
+)
+def test_check_is_a_path_or_a_url(check, host, path):
+    request = CheckRequest(("::1", 80), check, {})
+    assert (request.headers["Host"], request.path) == (host, path)
