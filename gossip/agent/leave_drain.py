@@ -5,8 +5,8 @@ responded, left or failed, or until the deadline. Serf delivers a query at most 
 query. A response to any of these queries counts. The agent also waits briefly for a load balancer that has
 just left, because it may be restarting.
 
-A load balancer responds within a few seconds, even if requests are still in flight. With a long
-`leave_timeout`, the agent then queries that load balancer again.
+A load balancer responds within a few seconds, even if requests are still in flight. The agent then
+queries that load balancer again, so that those requests get the whole `leave_timeout`.
 
 A load balancer that is managed by Serf event handlers, or that runs an earlier version, has only the tag
 ``role=lb`` and cannot respond. Its scripts run after the member has left, once Serf has coalesced events for
@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.protocol import (
     BALANCER,
     CUT,
@@ -41,7 +40,7 @@ from gossip.serf.queries import QueryRequest
 from gossip.settings.duration import Seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from gossip.agent.node.driver import Driver
     from gossip.agent.queries import QueryRouter
@@ -52,26 +51,30 @@ TRIES = (0.0, 0.5, 1.0, 2.0, 4.0)
 """When the first queries are sent, in seconds from the start of the leave."""
 QUERY_INTERVAL = 2.0
 """Seconds between the later queries."""
-BUDGET = LEAVE_TIMEOUT
-"""The default time for a leave, and the longest timeout of one query."""
-LEAVE_TIME = 2.0
-"""Seconds of the leave timeout that are reserved for the leave broadcast."""
-EXIT_TIME = 0.5
-"""Seconds that remain after the wait for Serf event handlers, which covers the broadcast."""
+QUERY_TIMEOUT = 5.5
+"""Seconds in which a load balancer must respond. A backend's last server waits no longer for a successor."""
 RESTART_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
 
 log = logging.getLogger("gossip.agent")
 
 
+def query_times() -> Iterator[float]:
+    """Return when the queries are sent, in seconds from the start of the leave. There is no last one."""
+    return chain(TRIES, count(TRIES[-1] + QUERY_INTERVAL, QUERY_INTERVAL))
+
+
 class LeaveDrain:
     """Tracks the load balancers that may still send requests to this host.
 
     Create it when the leave begins. The whole leave may take `timeout` seconds.
+
+    Attributes:
+        deadline: The Trio time at which the leave broadcast must begin.
     """
 
     def __init__(self, driver: Driver, queries: QueryRouter, timeout: float) -> None:
-        self._timeout = timeout
+        self._query_timeout = min(QUERY_TIMEOUT, timeout)
         self._driver = driver
         self._queries = queries
         self._began = trio.current_time()
@@ -80,17 +83,12 @@ class LeaveDrain:
         alive = [m for m in others if m.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)]
         self._pending = {member.name for member in alive if TAG in member.tags}
         self._returning = {} if TAG in me.tags else self._find_returning(others)
+        self._pending |= self._returning.keys()
         self._busy: set[str] = set()  # load balancers that responded but did not drain the server
         self._done = trio.Event()
         has_scripts = any(is_script_balancer(member.tags) for member in alive)
-        self._waits_for_scripts = has_scripts and me.tags.get(ROLE) != BALANCER
-        self._pending |= self._returning.keys()
-
-    @property
-    def deadline(self) -> float:
-        """The Trio time at which the leave broadcast must begin."""
-        reserved = SCRIPT_TIME + EXIT_TIME if self._waits_for_scripts else LEAVE_TIME
-        return self._began + self._timeout - reserved
+        self._script_time = SCRIPT_TIME if has_scripts and me.tags.get(ROLE) != BALANCER else 0.0
+        self.deadline = self._began + timeout - self._script_time
 
     async def wait(self) -> None:
         """Wait until all load balancers have drained this host, or until the deadline."""
@@ -113,8 +111,7 @@ class LeaveDrain:
 
     async def wait_scripts(self, left_at: float) -> None:
         """Wait for Serf event handlers on load balancers to run. The leave broadcast began at `left_at`."""
-        if self._waits_for_scripts:
-            await trio.sleep_until(left_at + SCRIPT_TIME)
+        await trio.sleep_until(left_at + self._script_time)
 
     def _find_returning(self, members: Iterable[SerfMember]) -> dict[str, float]:
         """Return the load balancers that may be restarting, each with the time until which to wait for it."""
@@ -130,14 +127,13 @@ class LeaveDrain:
                 self._release(name)
 
     async def _query_until_drained(self) -> None:
-        for offset in chain(TRIES, count(TRIES[-1] + QUERY_INTERVAL, QUERY_INTERVAL)):
+        for offset in query_times():
             with trio.move_on_at(self._began + offset):
                 await self._done.wait()
             self._forget_absent()
             if self._done.is_set():
                 return
-            timeout = min(self.deadline - trio.current_time(), BUDGET)
-            request = QueryRequest(name=DRAIN, tags={TAG: "."}, wants_acks=False, timeout=timeout)
+            request = QueryRequest(name=DRAIN, tags={TAG: "."}, wants_acks=False, timeout=self._query_timeout)
             with suppress(LocalProtocolError):  # too many queries are running; the next attempt may succeed
                 self._queries.ask(request, self._on_response)
 
@@ -149,8 +145,7 @@ class LeaveDrain:
         else:
             self._busy.add(effect.origin)
         has_requests = effect.payload.startswith(CUT)
-        can_query_again = self.deadline - trio.current_time() > QUERY_INTERVAL
-        if not (has_requests and can_query_again):
+        if not has_requests:
             self._release(effect.origin)
 
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:

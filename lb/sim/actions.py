@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from gossip.agent.leave_drain import BUDGET, LEAVE_TIME, TRIES
+from gossip.agent.config.settings import LEAVE_TIMEOUT
+from gossip.agent.leave_drain import QUERY_TIMEOUT, query_times
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import NO_HOST
@@ -284,13 +286,13 @@ class SiteActions:
         leave = Leave(host, {each for each in alive if each in self._balancers and each != name})
         self._leaves[name] = leave
         schedule = self._cluster.schedule
-        schedule.at(now + BUDGET - LEAVE_TIME, partial(self._time_out, leave))
+        schedule.at(now + LEAVE_TIMEOUT, partial(self._time_out, leave))
         schedule.at(now + KILL_TIMEOUT, partial(self._kill_if_running, leave))
-        for delay in TRIES:
+        for delay in takewhile(lambda delay: delay < LEAVE_TIMEOUT, query_times()):
             schedule.at(
-                now + delay + QUERY_DELAY, partial(self._send_drain_query, leave, now + BUDGET - LEAVE_TIME)
+                now + delay + QUERY_DELAY, partial(self._send_drain_query, leave, now + delay + QUERY_TIMEOUT)
             )
-        self._cluster.leave(host, drain=0.0 if is_balancer(dict(host.tags)) else BUDGET)
+        self._cluster.leave(host, drain=0.0 if is_balancer(dict(host.tags)) else KILL_TIMEOUT)
 
     def _send_drain_query(self, leave: Leave, deadline: float) -> None:
         for name in sorted(leave.pending):

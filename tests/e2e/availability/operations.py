@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 
-from gossip.agent.leave_drain import BUDGET, LEAVE_TIME
+from gossip.agent.leave_drain import QUERY_TIMEOUT
 from lb.queries.open_queries import MARGIN
 from tests.e2e.availability.clients import LINES_PORT, RPC_PORT
 from tests.e2e.availability.oracle import Record, Span
@@ -27,7 +27,7 @@ from tests.support.waiting import eventually
 
 PORTS = ("8000", "8001")
 """A web server listens on both ports, and its agent advertises one of them."""
-LAST_SERVER_TIMEOUT = BUDGET - LEAVE_TIME - MARGIN
+LAST_SERVER_TIMEOUT = QUERY_TIMEOUT - MARGIN
 """Seconds after which a load balancer releases a leaving server even if it has no replacement."""
 POOLED_LIMIT = "--drain-timeout=8s"
 """A shorter drain limit. Pooled connections never close, so by default their servers would mostly wait."""

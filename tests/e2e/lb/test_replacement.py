@@ -8,7 +8,7 @@ from statistics import median
 import pytest
 import trio
 
-from gossip.agent.leave_drain import BUDGET
+from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.agent.service import Agent
 from gossip.serf.members import MemberStatus
 from tests.e2e.lb.acceptance_harness import show
@@ -115,4 +115,4 @@ async def test_leave_right_after_a_reload_does_not_abort_a_slow_request(
         f"{median(took):.2f} s (median), {max(took):.2f} s at most",
     )
     assert failures == {}
-    assert max(took) <= BUDGET
+    assert max(took) <= LEAVE_TIMEOUT

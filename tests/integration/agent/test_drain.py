@@ -7,7 +7,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.leave_drain import BUDGET, RESTART_TIME
+from gossip.agent.config.settings import LEAVE_TIMEOUT
+from gossip.agent.leave_drain import RESTART_TIME
 from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
@@ -103,16 +104,16 @@ async def test_lost_query_is_retried(caplog):
 async def test_unresponsive_load_balancer_delays_the_leave_only_until_the_deadline(autojump_clock, caplog):
     async with running("web", "127.1.40.8") as web, running("lb", "127.1.40.9", tags=TAGGED) as lb:
         heard = respond_with(lb)
-        assert BUDGET / 2 < await leave(web, lb) <= BUDGET
-        assert len(heard) == 5
+        assert await leave(web, lb) == pytest.approx(LEAVE_TIMEOUT)
+        assert len(heard) == 6
         await eventually(lambda: lb.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
     assert logged(caplog)["leaving while load balancers use this server"].silent == "lb"
 
 
-async def test_unfinished_requests_are_reported(autojump_clock, caplog):
+async def test_unfinished_requests_get_the_whole_timeout_and_are_reported(autojump_clock, caplog):
     async with running("web", "127.1.40.10") as web, running("lb", "127.1.40.11", tags=TAGGED) as lb:
-        respond_with(lb, CUT + b" 3")
-        await leave(web, lb)
+        respond_with(lb, *[CUT + b" 3"] * 10)
+        assert await leave(web, lb) == pytest.approx(LEAVE_TIMEOUT)
     assert logged(caplog)["leaving while load balancers use this server"].busy == "lb"
 
 
@@ -122,7 +123,7 @@ async def test_longer_leave_timeout_waits_for_requests_beyond_the_default(autoju
         running("lb", "127.1.40.95", tags=TAGGED) as lb,
     ):
         respond_with(lb, *[CUT + b" 1"] * 12, DRAINED)
-        assert 2 * BUDGET < await leave(web, lb) < 60
+        assert 2 * LEAVE_TIMEOUT < await leave(web, lb) < 60
     assert "drained by the load balancers" in logged(caplog)
 
 
@@ -177,7 +178,7 @@ async def test_leave_waits_for_serf_event_handlers_despite_an_unresponsive_load_
         running("lb", "127.1.40.18", tags=TAGGED) as lb,
     ):
         respond_with(lb)
-        assert BUDGET - 1 < await leave(web, old, lb) <= BUDGET
+        assert await leave(web, old, lb) == pytest.approx(LEAVE_TIMEOUT)
 
 
 async def test_restarting_load_balancer_is_queried_when_it_returns():
