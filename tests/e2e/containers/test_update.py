@@ -3,6 +3,7 @@
 Each site also has a container without a shell, and a running ``compose run`` job of the updated service.
 """
 
+import json
 import os
 import signal
 import subprocess
@@ -182,3 +183,60 @@ def test_released_image_without_gossip_ready_is_rolled_out(shop: Shop, images: I
         shop.site.update("web")
     shop.assert_kept(before, 0)
     assert tally.answered == tally.sent > 0, tally.failures
+
+
+@pytest.mark.parametrize("version", ["v2", pytest.param("v1", marks=pytest.mark.soak)])
+def test_service_that_cannot_be_updated_is_refused_before_any_change(
+    request, new_site, images, tmp_path, version
+):
+    file = tmp_path / "compose.yaml"
+    web = {"image": images.build("agent"), "entrypoint": ["sleep", "600"], "stop_signal": "SIGKILL"}
+
+    def configure(**settings):
+        other = web | {"container_name": "never-started"}
+        file.write_text(json.dumps({"services": {"other": other, "web": web | settings, "worker": web}}))
+
+    ports = ["127.0.0.1:18474:8000"]  # an internal network publishes nothing
+    configure(volumes=["/up loads"], ports=ports)
+    with new_site(str(file)) as site:
+        if version == "v2":
+            site.use_plugin(request.getfixturevalue("compose_v2"))
+        site.compose("up", "-d", "web")
+        before = site.container("web").id
+        for settings, reason in [
+            ({"network_mode": "host"}, "'network_mode: host'"),
+            ({"network_mode": "service:other"}, "'network_mode: service:other'"),
+            ({"container_name": "shop"}, "'container_name: shop'"),
+            ({"networks": {"default": {"ipv4_address": "10.0.0.9"}}}, "'ipv4_address: 10.0.0.9'"),
+            ({"ports": ports}, "'ports: 18474'"),
+            ({}, "anonymous volume /up loads"),
+        ]:
+            configure(**settings)
+            with pytest.raises(EngineError, match=rf"exit code 2\s+update: .*{reason}.*\s*$"):
+                site.update("web")
+        with pytest.raises(EngineError, match="not ready: the agent does not respond"):
+            site.update("web", "--wait", "0s", "--renew-anon-volumes")
+        assert site.container("web").id == before
+
+
+@pytest.mark.soak
+def test_answer_from_the_old_containers_agent_does_not_count(new_site, images, tmp_path):
+    file = tmp_path / "compose.yaml"
+    variables = ["GOSSIP_SERVICES=web=8000", "GOSSIP_RETRY_JOIN=lb", "GOSSIP_RETRY_INTERVAL=1s"]
+    web = {
+        "image": images.build("agent"),
+        "user": "0",
+        "entrypoint": "gossip run -- python3 -m http.server $WEB_PORT",
+        "environment": [*variables, "GOSSIP_RPC_ADDR=unix:/mnt/rpc.sock"],
+        "volumes": ["sockets:/mnt"],
+    }
+    services = {"web": web, "lb": {"image": f"{images.prefix}-haproxy", "dns": "127.0.0.1"}}
+    file.write_text(json.dumps({"services": services, "volumes": {"sockets": {}}}))
+    with new_site(str(file)) as site:
+        site.environment["WEB_PORT"] = "8000"
+        site.up()
+        before = site.container("web").id
+        site.environment["WEB_PORT"] = "8001"
+        with pytest.raises(EngineError, match="both answer as the member"):
+            site.update("web")
+        assert site.container("web").id == before
