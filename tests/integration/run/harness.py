@@ -95,6 +95,11 @@ class Parent:
             lambda: f"{text!r} in:\n{self.output}{self.errors}",
         )
 
+    def wait_for_agent(self, count: int = 1) -> None:
+        """Wait until the application has started, and `count` agents have run."""
+        self.wait_for("started")
+        self.wait_for("agent running", count)
+
     def members(self) -> dict[str, str]:
         """Return the agent's member list, which is empty if the agent does not respond."""
         return Agent("app", self.host, OURS, self.process, self._errors).statuses()

@@ -4,20 +4,34 @@ import json
 import os
 import shlex
 import signal
+import socket
+import sys
 from pathlib import Path
 
 import pytest
 
 from gossip.run.process_table import is_running
-from tests.integration.run.harness import INIT, PORT
+from tests.integration.run.harness import INIT, PORT, RUN
 from tests.support.agents import OURS
 from tests.support.waiting import eventually
+
+WITHOUT_CAPABILITIES = ("setpriv", "--bounding-set=-all,+setuid,+setgid", "--inh-caps=-all")
+"""Like root in a hardened container, the command can neither signal nor inspect another user's processes."""
+LIKE_GOSU = "setpriv --reuid=1001 --regid=1002 --clear-groups"
+
+
+def run_with(constant):
+    """Return the entrypoint ``gossip run``, with another value for a constant of the supervisor."""
+    code = f"import gossip.run.supervisor as s, gossip.cli.main as m; s.{constant}; exit(m.main())"
+    return (sys.executable, "-c", code, "run", "--")
 
 
 def test_agent_joins_when_the_port_opens_and_leaves_before_the_application_is_signalled(parent, cluster):
     seed = cluster.start(OURS, "seed")
     parent.variables |= {"GOSSIP_RETRY_JOIN": seed.host, "GOSSIP_STOP_SIGNAL": "WINCH"}
-    parent.start(*parent.server("late", "stubborn"))
+    # Without a margin, the agent has only the leave timeout that it has reported.
+    parent.variables["GOSSIP_LEAVE_TIMEOUT"] = "60s"
+    parent.start(*parent.server("late", "stubborn"), entrypoint=run_with("EXIT_MARGIN = 0"))
     parent.wait_for("started")
     parent.signal(signal.SIGUSR2)
     eventually(lambda: seed.statuses().get("app") == "alive", what="the agent joins")
@@ -26,6 +40,7 @@ def test_agent_joins_when_the_port_opens_and_leaves_before_the_application_is_si
     os.killpg(parent.process.pid, signal.SIGWINCH)
     parent.wait_for("got SIGWINCH")
     assert not is_running(agent)
+    assert "did not leave in time" not in parent.errors
     assert seed.statuses()["app"] == "left"
     parent.signal(signal.SIGHUP)
     parent.wait_for("got SIGHUP")
@@ -34,9 +49,11 @@ def test_agent_joins_when_the_port_opens_and_leaves_before_the_application_is_si
     assert "GOSSIP_STOP_SIGNAL" not in parent.errors
 
 
-def test_application_that_listens_on_another_loopback_address_never_joins_and_is_named(parent):
-    parent.start(*parent.server(host=parent.other_host))
-    parent.wait_for("the application listens only on loopback")
+def test_agent_joins_neither_for_another_loopback_address_nor_for_another_programs_listener(parent):
+    with socket.create_server((parent.host, PORT)):
+        parent.start(*parent.server(host=parent.other_host))
+        parent.wait_for("the application listens only on loopback")
+    parent.wait_for("started")
     assert parent.members() == {}
     parent.signal(signal.SIGTERM)
     assert parent.wait() == 3
@@ -46,9 +63,11 @@ def test_application_that_listens_on_another_loopback_address_never_joins_and_is
 
 def test_agent_without_a_service_joins_at_once_and_leaves_when_the_application_exits(parent):
     del parent.variables["GOSSIP_SERVICES"]
+    parent.variables["NOTIFY_SOCKET"] = "/for/the/application"
     parent.start(*parent.server("late"))
     parent.wait_for("started")
     eventually(parent.members, what="the agent runs")
+    assert b"NOTIFY_SOCKET" not in Path(f"/proc/{parent.agent_pid}/environ").read_bytes()
     os.kill(parent.application_pids[0], signal.SIGKILL)
     assert parent.wait() == 137
     assert "leaving gracefully" in parent.errors
@@ -82,7 +101,7 @@ def test_killed_agent_is_restarted_and_ends_with_its_parent(parent):
         ("sh", "true && {}; echo next", signal.SIGTERM, 3),
         ("bash", "true && {}; echo next", signal.SIGQUIT, 3),
         ("bash", "trap true EXIT; {}; echo next", signal.SIGTERM, 3),
-        ("sh", "{} | cat", signal.SIGTERM, 3),
+        ("sh", '{} | (head -n 1; rest=$(cat); sleep 0.2; echo "$rest")', signal.SIGTERM, 3),
         ("sh", "trap 'kill $!; wait $!; exit 4' TERM; {} & wait", signal.SIGTERM, 4),
     ],
 )
@@ -94,6 +113,37 @@ def test_server_under_a_shell_gets_the_signal_once_and_stops_its_own_worker(
     parent.signal(number)
     assert parent.wait() == code
     assert parent.output.splitlines()[1:] == [f"got {number.name}", "worker got SIGUSR1"]
+
+
+@pytest.mark.needs("root", "setpriv")
+@pytest.mark.parametrize(
+    "script", [f'{LIKE_GOSU} sh -c "$0" | cat', f"""exec {LIKE_GOSU} sh -c 'sh -c "$0" | cat' "$0" """]
+)
+def test_piped_server_of_another_user_keeps_its_output_until_it_exits(parent, script):
+    server = "trap 'sleep 0.2; echo finished; exit 3' TERM; echo started; while :; do sleep 0.05; done"
+    parent.start("sh", "-c", script, server, entrypoint=(*WITHOUT_CAPABILITIES, *RUN))
+    parent.wait_for("started")
+    parent.signal(signal.SIGTERM)
+    assert (parent.wait(), parent.output) == (3, "started\nfinished\n")
+
+
+def test_server_under_a_shell_rejoins_after_a_thread_dump_and_can_still_be_stopped(parent):
+    script = f"{shlex.join(parent.server('stubborn'))}; echo next"
+    parent.start("sh", "-c", script, entrypoint=run_with("SURVIVAL_TIME = 0"))
+    parent.wait_for_agent()
+    parent.signal(signal.SIGQUIT)
+    parent.wait_for_agent(2)
+    parent.signal(signal.SIGTERM)
+    parent.wait_for("got SIGTERM")
+    assert (parent.signals, parent.errors.count("leaving gracefully")) == (["SIGQUIT", "SIGTERM"], 2)
+
+
+def test_killed_agent_is_not_restarted_without_enough_memory(parent):
+    parent.start(*parent.server("late"), entrypoint=run_with("AGENT_MEMORY = 2**60"))
+    eventually(lambda: parent.agent_pid, what="the agent starts")
+    os.kill(parent.agent_pid, signal.SIGKILL)
+    parent.wait_for("restarting it when memory is free")
+    assert parent.agent_pid is None
 
 
 def test_reload_signal_reaches_the_server_under_a_shell(parent):
