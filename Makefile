@@ -20,8 +20,8 @@ TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
 
-demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most)
-	@$(UNPACK) haproxy serf
+demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most); needs only Python and HAProxy
+	@command -v haproxy >/dev/null || { $(UNPACK) haproxy && { $(UNPACK) serf || echo "The demo runs without Serf."; }; }
 	$(BIN)/gossip-lb demo
 
 quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
@@ -31,7 +31,7 @@ test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; ne
 	@$(TOGETHER) check run-tests
 
 test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd, released versions, newer HAProxy; needs Docker and micromamba
-	@$(TOGETHER) --output-sync coverage haproxy-versions build-images package run-system-tests
+	@$(TOGETHER) --output-sync coverage haproxy-versions build-images $(SUPPORTED_PACKAGES) run-system-tests
 	@$(MAKE) --no-print-directory run-site-tests
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
@@ -111,8 +111,10 @@ $(VENV)/ready: requirements/dev.lock pyproject.toml
 	@$(BIN)/pip install -q --no-deps -e .
 	@touch $@
 
-lock:  ## resolve the lock files anew from pyproject.toml
+$(BIN)/uv: $(VENV)/ready
 	$(BIN)/pip install -q uv
+
+lock: $(BIN)/uv  ## resolve the lock files anew from pyproject.toml
 	$(BIN)/uv pip compile -q --upgrade --extra lb --extra mdns --extra pretty --group dev --generate-hashes --no-header --no-annotate pyproject.toml -o requirements/dev.lock
 	micromamba create -q --dry-run --json -p build/none --no-deps --override-channels -c conda-forge --platform linux-64 \
 	  python=3.11 openssl libffi libzlib bzip2 liblzma libexpat libuuid | $(BIN)/python -c 'import json, sys; \
@@ -126,4 +128,4 @@ lock:  ## resolve the lock files anew from pyproject.toml
 clean:  ## remove what the targets above made
 	rm -rf $(VENV) .haproxy .peers .python .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build
 
-include make/package.mk make/benchmarks.mk make/soak.mk
+include make/package.mk make/release.mk make/benchmarks.mk make/soak.mk

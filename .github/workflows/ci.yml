@@ -7,6 +7,7 @@ on:
   schedule:
     - cron: "17 2 * * 0"   # `make soak`, once a week
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
@@ -39,6 +40,7 @@ jobs:
       - name: Allow user namespaces
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
 
+      - run: make check-workflows
       - run: .ci/run
 
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -105,6 +105,7 @@ def add_licences(documents: Path) -> None:
         part = licences.parents[1].name.rsplit("-", 2)[0]
         if part != "pip":
             shutil.copytree(licences, documents / "licences" / part)
+    shutil.copy(ROOT / "gossip/NOTICE.txt", documents / "licences")
 
 
 def set_modes(package: Path) -> None:

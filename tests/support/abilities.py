@@ -55,6 +55,7 @@ def _has_docker() -> bool:
 
 
 ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
+    "amd64": (lambda: os.uname().machine == "x86_64", "an amd64 machine"),
     "ipv6": (_has_ipv6, "an IPv6 loopback address"),
     "local_disk": (_has_local_disk, "a temporary directory that is not on FUSE or a network file system"),
     "root": (lambda: os.geteuid() == 0, "root"),
@@ -75,7 +76,7 @@ ABILITIES: dict[str, tuple[Callable[[], bool], str]] = {
 }
 """The probe and the description of each ability. Any other need is the name of a program."""
 
-KERNEL_ABILITIES = frozenset({"ipv6", "local_disk", "root", "net_admin", "netns", "other_user"})
+KERNEL_ABILITIES = frozenset({"amd64", "ipv6", "local_disk", "root", "net_admin", "netns", "other_user"})
 """The needs that no installation can meet. Their tests are skipped even with ``--require-programs``."""
 
 

@@ -11,6 +11,7 @@ for package; do
     command -v "$package" >/dev/null || [ -x "$folder/usr/bin/$package" ] || [ -x "$folder/usr/sbin/$package" ] || set -- "$@" "$package"
 done
 [ $# != 0 ] || exit 0
+command -v apt-get >/dev/null || { echo "Install these programs, and try again: $*" >&2; exit 1; }
 echo "Unpacking $* into $folder ..."
 here=$(dirname "$0")
 "$here/apt_install.sh" --update

@@ -31,7 +31,12 @@ class BugReporter:
             log.error(
                 "this is a bug: please report it",
                 exc_info=bug,
-                extra={"place": place, "consequence": consequence, "withheld": held},
+                extra={
+                    "place": place,
+                    "consequence": consequence,
+                    "withheld": held,
+                    "remedy": "open an issue in the repository's tracker, with this line",
+                },
             )
 
 

@@ -100,6 +100,7 @@ def repack(package: Path, version: str, folder: Path) -> None:
 @pytest.fixture(scope="session")
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory with both packages, and a copy of both with a higher version."""
+    require("amd64", request.config)
     require("micromamba", request.config)
     folder = tmp_path_factory.mktemp("packages")
     run(["make", "-s", "package"], timeout=600)

@@ -1,0 +1,32 @@
+# The files of a release, which RELEASING.md describes. The Makefile includes this file.
+
+.PHONY: release committed check-workflows
+
+RELEASE = $(shell $(PYTHON) -c 'from gossip.version import RELEASE; print(RELEASE)')
+RELEASE_DIR := dist/release
+RELEASE_IMAGES := agent haproxy
+BUILD_FLAGS ?= --pull --no-cache
+
+release: committed $(BIN)/uv $(SUPPORTED_PACKAGES)  ## wheel, source archive, packages, images and checksums, in dist/release/
+	rm -rf $(RELEASE_DIR)
+	$(BIN)/uv build -q --python $(BIN)/python --no-create-gitignore --out-dir $(RELEASE_DIR)
+	cp LICENSE gossip/NOTICE.txt $(if $(SUPPORTED_PACKAGES),$(PACKAGE_FILES)) $(RELEASE_DIR)
+	for target in $(RELEASE_IMAGES); do \
+	  docker build -q $(BUILD_FLAGS) -f images/Dockerfile --target $$target -t gossip-$$target:$(RELEASE) . || exit 1; \
+	done
+	docker run --rm --network none gossip-agent:$(RELEASE) --print-config >/dev/null
+	docker run --rm --network none --entrypoint sh gossip-haproxy:$(RELEASE) -ec 'haproxy -v; gossip-lb run --print-config' >/dev/null
+	docker save $(RELEASE_IMAGES:%=gossip-%:$(RELEASE)) >$(RELEASE_DIR)/images-$(ARCH).tar
+	gzip $(RELEASE_DIR)/images-$(ARCH).tar
+	cd $(RELEASE_DIR) && sha256sum -- * >SHA256SUMS && ls -sh1
+
+# The version names a commit, so the files must have exactly that commit's content.
+committed:
+	@changes=$$(git status --porcelain) && [ -z "$$changes" ] || \
+	  { echo "make release: this is not a clean clone: commit or remove what 'git status' lists" >&2; exit 1; }
+
+check-workflows: .peers/actionlint/bin/actionlint  ## check .github/workflows; needs micromamba
+	PATH="$(CURDIR)/$(<D):$$PATH" actionlint
+
+.peers/actionlint/bin/actionlint:
+	micromamba create -q -y -p $(CURDIR)/.peers/actionlint --override-channels -c conda-forge actionlint shellcheck
