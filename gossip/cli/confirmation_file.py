@@ -1,5 +1,6 @@
-"""Stores the first success of ``gossip ready --remember``, until the container or the machine restarts."""
+"""Stores the verdict of ``gossip ready --remember``, until the container or the machine restarts."""
 
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -10,10 +11,22 @@ from gossip.cli.repeated_ready import link_path, read_private, state_path
 from gossip.deploy.ready import Confirmation
 from gossip.runtime_directory import boot_id, make_private
 
+REJECTION_TIME = 300.0
+"""Seconds for which a failed soak counts. That outlasts an orchestrator's retries, one of which may pass for
+lack of requests. A container that is not replaced gets a new soak afterwards."""
+
+
+class Rejection(msgspec.Struct, frozen=True):
+    """A failed soak. `at` is on the monotonic clock."""
+
+    reason: str
+    at: float
+
 
 class _Saved(msgspec.Struct):
     boot: str  # a pod keeps its /dev/shm when one of its containers restarts
-    confirmation: Confirmation
+    confirmation: Confirmation | None = None
+    rejection: Rejection | None = None
 
 
 def confirmation_path(subject: str) -> Path:
@@ -21,23 +34,31 @@ def confirmation_path(subject: str) -> Path:
     return Path(state_path(subject, ".json"))
 
 
-def load_confirmation(path: Path) -> Confirmation | None:
-    """Return the saved confirmation, or None if it is missing, damaged or from before a restart."""
-    with suppress(OSError, msgspec.MsgspecError, UnicodeError):
+def load_verdict(path: Path) -> Confirmation | Rejection | None:
+    """Return the saved verdict, or None if it is missing, damaged, expired or from before a restart."""
+    try:
         saved = msgspec.json.decode(read_private(str(path)), type=_Saved)
-        if saved.boot == boot_id():
-            return saved.confirmation
-    return None
+    except (OSError, msgspec.MsgspecError, UnicodeError):
+        return None
+    if saved.boot != boot_id():
+        return None
+    if saved.rejection is not None and time.monotonic() < saved.rejection.at + REJECTION_TIME:
+        return saved.rejection
+    return saved.confirmation
 
 
-def save_confirmation(path: Path, confirmation: Confirmation) -> None:
-    """Save `confirmation`.
+def save_verdict(path: Path, verdict: Confirmation | Rejection) -> None:
+    """Save `verdict`.
 
     Raises:
         OSError: the file cannot be written.
     """
+    if isinstance(verdict, Rejection):
+        saved = _Saved(boot_id(), rejection=verdict)
+    else:
+        saved = _Saved(boot_id(), confirmation=verdict)
     make_private(path.parent)
-    replace_file(path, msgspec.json.encode(_Saved(boot_id(), confirmation)), prefix=f".{path.name}.")
+    replace_file(path, msgspec.json.encode(saved), prefix=f".{path.name}.")
 
 
 def link_command_line(path: Path) -> None:

@@ -29,6 +29,13 @@ HEALTH_TIMEOUT = 1.0
 """Seconds that a load balancer gets to report the health of its own backends."""
 
 
+class SoakFailedError(RolloutError):
+    """The services were in rotation, and then did worse than their peers or became unhealthy."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(Result.UNHEALTHY, reason)
+
+
 class Probe(Struct, frozen=True):
     """The local check of one endpoint."""
 
@@ -63,7 +70,10 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     await _wait_for_services(steps, deadline)
     await _wait_for_rotation(steps, max(deadline, host.now() + CONFIRM_TIME))
     if options.soak:
-        await steps.soak(steps.targets)
+        try:
+            await steps.soak(steps.targets)
+        except RolloutError as error:
+            raise SoakFailedError(str(error)) from None
     me = (await steps.own.view()).me
     probes = tuple(
         Probe(*endpoint, steps.checks_of(target), steps.check_headers.get(target, {}))

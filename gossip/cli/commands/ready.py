@@ -1,6 +1,7 @@
 """``gossip ready``: the flags. `gossip.deploy.ready` has the procedure."""
 
 import os
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -41,7 +42,8 @@ MAX_NETWORK_PROBLEMS = 2
     "--remember",
     is_flag=True,
     help="After the first success, test only the services' ports and --check, until the container or the "
-    "machine restarts. An outage of the load balancers then fails no health check.",
+    "machine restarts. An outage of the load balancers then fails no health check. A failed soak is "
+    "remembered for five minutes.",
 )
 @target_options
 @agent_options
@@ -88,25 +90,30 @@ def _network_problems(rpc_addr: str, rpc_auth: str) -> list[str]:
 
 
 async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> str:
-    """Query the load balancers unless an earlier command has succeeded. Return what is true."""
-    from gossip.cli.confirmation_file import (
-        confirmation_path,
-        link_command_line,
-        load_confirmation,
-        save_confirmation,
-    )
+    """Query the load balancers unless an earlier command has saved its verdict. Return what is true."""
+    from gossip.cli import confirmation_file
     from gossip.cli.repeated_ready import repeated_message
-    from gossip.deploy.ready import ready, still_ready
+    from gossip.deploy.ready import SoakFailedError, ready, still_ready
 
-    path = confirmation_path(f"{rpc_addr} {options.services} {options.check} {options.soak}")
-    if (earlier := load_confirmation(path)) is not None:
+    path = confirmation_file.confirmation_path(
+        f"{rpc_addr} {options.services} {options.check} {options.soak}"
+    )
+    earlier = confirmation_file.load_verdict(path)
+    if isinstance(earlier, confirmation_file.Rejection):
+        raise SoakFailedError(f"{earlier.reason} ({host.now() - earlier.at:.0f} s ago)")
+    if earlier is not None:
         await still_ready(host, earlier)
-        link_command_line(path)
+        confirmation_file.link_command_line(path)
         return repeated_message(earlier.message)
-    confirmation = await ready(host, options)
     try:
-        save_confirmation(path, confirmation)
-        link_command_line(path)
+        confirmation = await ready(host, options)
+    except SoakFailedError as error:
+        with suppress(OSError):  # the next check soaks again
+            confirmation_file.save_verdict(path, confirmation_file.Rejection(str(error), host.now()))
+        raise
+    try:
+        confirmation_file.save_verdict(path, confirmation)
+        confirmation_file.link_command_line(path)
     except OSError as error:
         advice = "set XDG_RUNTIME_DIR to a writable directory"
         host.log(f"warning: cannot remember this success in {path.parent}: {os_reason(error)}: {advice}")

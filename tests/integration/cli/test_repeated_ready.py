@@ -4,11 +4,19 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from contextlib import suppress
 
 import pytest
 
-from gossip.cli.confirmation_file import confirmation_path, link_command_line, save_confirmation
+from gossip.cli.confirmation_file import (
+    REJECTION_TIME,
+    Rejection,
+    confirmation_path,
+    link_command_line,
+    load_verdict,
+    save_verdict,
+)
 from gossip.cli.http_check import MAX_HEAD_BYTES, CheckRequest
 from gossip.cli.repeated_ready import repeat_check
 from gossip.cli.service_probe import probe
@@ -53,7 +61,7 @@ def saved(server, tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "argv", ["gossip", *ARGUMENTS])
     path = confirmation_path("web")
     probes = (Probe(*server.endpoint, ("/health",), {"host": "shop"}),)
-    save_confirmation(path, Confirmation("web in rotation at lb", server.endpoint[0], probes))
+    save_verdict(path, Confirmation("web in rotation at lb", server.endpoint[0], probes))
     link_command_line(path)
     return path
 
@@ -108,3 +116,11 @@ def test_check_judges_the_final_response(server, response, problem):
 def test_check_is_a_path_or_a_url(check, host, path):
     request = CheckRequest(("::1", 80), check, {})
     assert (request.headers["Host"], request.path) == (host, path)
+
+
+def test_failed_soak_counts_until_it_expires(saved):
+    rejection = Rejection("the soak failed", time.monotonic())
+    save_verdict(saved, rejection)
+    assert (load_verdict(saved), repeat_check()) == (rejection, False)
+    save_verdict(saved, Rejection(rejection.reason, rejection.at - REJECTION_TIME))
+    assert load_verdict(saved) is None

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.deploy.host import AgentLostError, ProbeResult
 from gossip.deploy.outcome import RolloutError
-from gossip.deploy.ready import CONFIRM_TIME, Confirmation, Probe, ready, still_ready
+from gossip.deploy.ready import CONFIRM_TIME, Confirmation, Probe, SoakFailedError, ready, still_ready
 from gossip.drain import protocol
 from gossip.drain.health_query import HEALTH
 from gossip.drain.hold_query import Question, Report, Verdict
@@ -105,7 +105,7 @@ def test_named_instance_is_ready_although_another_instance_is_broken():
 def test_server_that_turns_unhealthy_fails_the_soak(host):
     host.reports[Question.USE] = lambda _: YES if host.time < 20 else Report(Verdict.UNHEALTHY, "503")
     assert check(host, soak=10).message == "web in rotation at lb"
-    with pytest.raises(RolloutError, match="the soak failed: lb: 503"):
+    with pytest.raises(SoakFailedError, match="the soak failed: lb: 503"):
         check(host, soak=20)
 
 

@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from tests.support.agents import OURS
 from tests.support.site import STATIC, Site
 from tests.support.waiting import eventually
 
@@ -28,7 +29,12 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
     assert balancer.in_rotation() == {host.address}
     assert balancer.gossip("ready", WAIT).returncode == 0
 
+    with_soak = ("ready", "--remember", "--soak=1h", WAIT)
+    soak = host.spawn([*OURS, *with_soak], "soak.log")
+    log = host.folder / "soak.log"
+    eventually(lambda: log.exists() and "soak: comparing" in log.read_text(), what="the soak begins")
     (host.folder / "healthz").unlink()
+    assert soak.wait(60) == 1
     eventually(lambda: not balancer.in_rotation(), what="the health check fails")
     done = host.gossip("ready", "--remember")
     assert (done.returncode, done.stdout) == (1, "")
@@ -36,13 +42,15 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
 
     (host.folder / "healthz").write_text("ok")
     assert host.gossip("ready", "--remember", WAIT).returncode == 0
+    assert host.gossip(*with_soak).stderr.startswith("not ready: the soak failed: lb-1: ")
     balancer.stop()
     host.kill_daemon()
     assert host.gossip("ready").returncode == 1
     assert host.gossip("ready", "--remember").returncode == 0
 
-    (file,) = host.folder.glob("gossip-ready-*/*.json")
-    assert [link.resolve() for link in file.parent.glob("*.link")] == [file] * 2, "one for each command line"
+    links = list(host.folder.glob("gossip-ready-*/*.link"))
+    (file,) = {link.resolve() for link in links}
+    assert len(links) == 2, "one for each command line"
     saved = file.read_text()
     for unusable in (json.dumps(json.loads(saved) | {"boot": "before a restart"}), saved[:-9]):
         file.write_text(unusable)
