@@ -27,7 +27,7 @@ from lb.policy.dry_run import Forecast
 from lb.policy.health import Health, HealthByServer
 from lb.policy.holds import HeldServers
 from lb.policy.observations import events_to_keep
-from lb.policy.plan import Plan, PlanConfig, Registration, Server, ServerKey
+from lb.policy.plan import Plan, PlanConfig, Registration, Server
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause, Subject
 from lb.policy.server_set import ServerSet, SettleConfig
@@ -199,10 +199,6 @@ class Controller:
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""
         self.exclude(Cause.OPERATOR_DRAIN, members)
-
-    def avoid(self, silent: frozenset[ServerKey]) -> None:
-        """Drain servers that respond to no request although their health checks pass."""
-        self.exclude(Cause.UNRESPONSIVE, dict.fromkeys(silent))
 
     async def review(self) -> None:
         """Decide again with the balancer's current state, and return once the balancer has the decision."""

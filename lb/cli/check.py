@@ -39,7 +39,7 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import NotListeningError
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.user_config import UserConfig
-from lb.haproxy.failover.hung_servers import why_failover_is_limited
+from lb.haproxy.failover.connections import why_failover_is_limited
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk

@@ -76,12 +76,13 @@ class BaseConfig(Struct, frozen=True):
         return msgspec.structs.replace(self, renderer=self.renderer.with_https(https))
 
     @property
-    def ejecting_backends(self) -> set[str]:
-        """The backends whose failing servers are ejected. In a user-managed file, that needs a setting."""
+    def eject_settings(self) -> dict[str, bool | None]:
+        """Each backend's ``eject``, or None for the default. In a user-managed file, the default is False."""
         chosen = {
             name: table.eject for name, table in self.settings.backend.items() if table.eject is not None
         }
-        return {name for name in self.settings.backends if chosen.get(name, self.followed is None)}
+        default = None if self.followed is None else False
+        return {name: chosen.get(name, default) for name in self.settings.backends}
 
     def is_fragment(self, content: bytes) -> bool:
         """Whether `content` may be a fragment: it has no listener, and HAProxy's other files are unknown."""

@@ -13,10 +13,10 @@ from lb.api.server import SOCKET_NAME, serve
 from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller
+from lb.daemon.traffic import TrafficTask
 from lb.deploy.release_history import ReleaseHistory
 from lb.drift.monitor import DriftMonitor
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.history import History
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.status import GRACE
@@ -36,7 +36,7 @@ class Core(NamedTuple):
     applier: ConfigApplier
     balancer: HAProxyBalancer
     controller: Controller
-    failover: HungServerFailover
+    traffic: TrafficTask
     drains: DrainStore
     history: History
 
@@ -57,12 +57,12 @@ class ControlPlane:
         retired: Callable[[], Set[str]],
     ) -> None:
         config = settings()
-        target, applier, balancer, controller, failover, drains, history = core
+        target, applier, balancer, controller, traffic, drains, history = core
         self._releases = ReleaseHistory()
         sources = StatusSources(
             drifted=lambda: self.drift.drifted,
             failed_balancers=lambda: self._replication.peers(MemberStatus.FAILED),
-            failover_blocker=lambda: failover.obstacle,
+            failover_blocker=lambda: traffic.failover_blocker,
             advice=advice,
             in_maintenance=self._in_maintenance,
             routes=lambda: settings().routes,

@@ -24,7 +24,6 @@ from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
-from lb.daemon.ejections import Ejections
 from lb.daemon.https_files import HttpsFiles
 from lb.daemon.settings_reload import (
     SettingsReload,
@@ -34,12 +33,12 @@ from lb.daemon.settings_reload import (
     with_certificates,
 )
 from lb.daemon.supervision import make_supervisor, stop_haproxy
+from lb.daemon.traffic import TrafficTask
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.failover.hung_servers import HungServerFailover
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
@@ -118,11 +117,11 @@ class Daemon:
             self._applier,
             self._balancer,
             self._controller,
-            HungServerFailover(self._balancer, haproxy, self._controller.avoid),
+            TrafficTask(haproxy, self._balancer, self._controller, lambda: self._watcher.source),
             DrainStore(self._file),
             History(config.target.with_name(FOLDER_NAME)),
         )
-        self._watcher = ConfigWatcher(
+        self._watcher: ConfigWatcher = ConfigWatcher(
             source, plan_config, lambda: self._config, target, self._applier, self._controller, self._balancer
         )
         self._control_plane: ControlPlane | None = None  # needs the agent
@@ -243,7 +242,7 @@ class Daemon:
         return (
             *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
             *(self.extend_dashboard, self.watch_edits, self.watch_certificates, self.serve_commands),
-            *(self._core.failover.run, self.eject),
+            self._core.traffic.run,
         )
 
     async def check(self) -> None:
@@ -284,10 +283,6 @@ class Daemon:
         """Turn membership changes into plans and drains."""
         await self._haproxy_ready.wait()
         await self._controller.run(agent)
-
-    async def eject(self, _agent: Agent) -> None:
-        """Take the servers out of rotation that are clearly worse than their peers."""
-        await Ejections(self._haproxy, self._controller, lambda: self._watcher.source.ejecting_backends).run()
 
     async def cache_peers(self, agent: Agent) -> None:
         """Store the members' addresses, so that the next start can rejoin them."""

@@ -40,7 +40,7 @@ class Cause(Enum):
     """A reason to keep requests away from a server. The most urgent cause comes first."""
 
     UNRESPONSIVE = "unresponsive"  # it accepts requests, and responds to none
-    EJECTED = "ejected"  # it is clearly worse than the other servers: `lb.policy.ejection`
+    EJECTED = "ejected"  # it is clearly worse than the other servers: `lb.policy.traffic.ejection`
     GONE = "gone"  # its member has left, or has withdrawn the server
     AGENT_FAILED = "agent failed"  # its agent has failed while the server was drained
     LEAVING = "leaving"

@@ -155,6 +155,11 @@ class ServerView(Struct, frozen=True, gc=False):
         return self.traffic.is_usable
 
     @property
+    def is_http(self) -> bool:
+        """Whether the server's backend is in HTTP mode. Only there are responses counted."""
+        return self.responses is not None
+
+    @property
     def is_down(self) -> bool:
         """Whether the server is marked down. This hides whether it is drained too."""
         return self.traffic is Traffic.DOWN

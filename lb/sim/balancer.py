@@ -48,9 +48,9 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
     from lb.policy.decision import PlanStep
-    from lb.policy.ejection import EjectionEvent
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
+    from lb.policy.traffic.ejection import EjectionEvent
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import SocketAddress
@@ -195,7 +195,7 @@ class SimulatedBalancer:
         leave = self._leaves.pop(member)
         if not response.payload.startswith(CUT):
             self._servers.release(leave.host, name, response.payload)
-        self._deliver_response(leave, name)
+            self._deliver_response(leave, name)
 
     def _arm(self, at: float) -> None:
         if at < self._wake_at:

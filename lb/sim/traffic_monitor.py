@@ -1,6 +1,8 @@
-"""Polls a simulated HAProxy, and runs the real error rates, ejection and release history on virtual time.
+"""Polls a simulated HAProxy, and runs the real error rates, judge and release history on virtual time.
 
-On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.ejections` and `lb.status.reporter` do this.
+On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.release_monitor` do
+this. Of the judge's actions, only ejections apply here, because probes would change the cluster's behaviour.
+`lb.sim.traffic` applies all of them.
 """
 
 from __future__ import annotations
@@ -11,22 +13,22 @@ from typing import TYPE_CHECKING
 from gossip.sim.host import PauseMode
 from lb.deploy.backend_hosts import Snapshot
 from lb.deploy.release_history import ReleaseHistory
-from lb.policy.ejection import Ejector
 from lb.policy.error_rate import ErrorRates
 from lb.policy.rotation import Cause
+from lb.policy.traffic.hung import POLL_INTERVAL
+from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.judge import Judge
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
-    from lb.policy.ejection import EjectionEvent
     from lb.policy.reconciler import Reconciler
+    from lb.policy.traffic.ejection import EjectionEvent
     from lb.policy.view import Servers
     from lb.sim.haproxy import SimulatedHAProxy
 
-POLL_INTERVAL = 0.2
-"""Seconds between two polls, as on a real load balancer with traffic."""
 RELEASE_INTERVAL = 1.0
 """Seconds between two updates of the release history."""
 
@@ -50,7 +52,8 @@ class TrafficMonitor:
         self._policy = policy
         self._haproxy = haproxy
         self._on_ejection = on_ejection
-        self._ejector = Ejector(self.error_rates)
+        self._judge = Judge(self.error_rates)
+        self._rules = dict.fromkeys(policy.config.backends, BackendRules(may_eject=True))
         self._recorded_at = -inf
         self._poll()
 
@@ -77,9 +80,12 @@ class TrafficMonitor:
             self._record_releases(servers)
 
     def _eject(self, servers: Servers) -> None:
-        events = self._ejector.update(self._policy.snapshot, servers, self._policy.config.backends, self.now)
+        assert self._node is not None, "a load balancer without an agent"
+        self._judge.observe(servers, self._policy.snapshot, self._rules, Membership.of(self._node), self.now)
+        actions = self._judge.decide(ProbeResults())
+        events = actions.events
         if events:
-            self._policy.exclude(Cause.EJECTED, ((key, None) for key in self._ejector.ejected.values()))
+            self._policy.exclude(Cause.EJECTED, ((key, None) for key in actions.ejected.values()))
         for event in events:
             self._on_ejection(event)
 

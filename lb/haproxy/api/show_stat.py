@@ -191,7 +191,7 @@ def _is_excluded(status: str, has_weight: bool) -> bool:
 def _health(traffic: Traffic, check: Check, is_excluded: bool) -> Health:
     """Return the health for the policy. A backup server counts as serving, because it would take over."""
     has_result = check.state not in (CheckState.NONE, CheckState.PENDING)
-    # A slow server may be UP only because its backend has no better one: `lb.haproxy.failover.busy_servers`.
+    # A slow server may be UP only because its backend has no better one: `lb.policy.traffic.busy`.
     if traffic in (Traffic.DOWN, Traffic.MAINTENANCE) or check.state is CheckState.SLOW:
         return Health.REFUSED if check.state is CheckState.REFUSED else Health.DOWN
     if traffic.is_usable:

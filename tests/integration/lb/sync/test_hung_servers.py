@@ -11,7 +11,7 @@ import trio
 
 from lb.demo.http import make_response
 from lb.demo.load import Load, LoadTarget
-from lb.haproxy.failover.hung_servers import STATS_INTERVAL
+from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.view import ServerName
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
@@ -52,7 +52,7 @@ async def waiting_requests(scene: Balanced) -> int:
 async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
     before = await waiting_requests(scene)
     for _ in range(POLLS):
-        await scene.balancer._core.target.haproxy.observer.next_view(STATS_INTERVAL)
+        await scene.balancer._core.target.haproxy.observer.next_view(POLL_INTERVAL)
     assert before > 0
     assert await waiting_requests(scene) >= before + more
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.drain.holds import Kind, Phase
-from lb.policy.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, SPARE_TIME, Change, Ejector
 from lb.policy.rotation import Cause
+from lb.policy.traffic.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, SPARE_TIME, Change, Ejector
 from lb.policy.view import AttemptCounters, ServerName, WorkerView
 from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, Balancer
 

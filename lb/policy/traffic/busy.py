@@ -17,13 +17,7 @@ and a server that does not respond may have lost that role. Nor does it apply to
 the operator's rules test, as in ``use_backend spare if { nbsrv(web) eq 0 }``: those rules are the fallback.
 """
 
-import re
-
-from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.policy.view import CheckState, ServerName, Servers, ServerView
-
-_STATE_FETCH = re.compile(r"\b(?:nbsrv\b(?:\(([^)]*))?|srv_is_up\((?:([^/)]*)/)?)")
-"""Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
 
 
 class BusyServers:
@@ -54,27 +48,12 @@ class BusyServers:
         return server.check.state is CheckState.PASSED
 
 
-def backends_with_own_fallback(config: ParsedConfig) -> set[str]:
-    """Return the backends for which a rule of `config` tests whether their servers are UP."""
-    backends = set()
-    for section in config.sections:
-        for line in section.lines:
-            for fetch in _STATE_FETCH.finditer(" ".join(line.words)):
-                backends.add(fetch[1] or fetch[2] or section.name)
-    return backends
-
-
 def is_substitute(server: ServerView) -> bool:
     """Return whether `server` is known to be able to take the requests of another server."""
     return server.is_usable and server.check.state in (CheckState.PASSED, CheckState.NONE)
 
 
-def is_http(server: ServerView) -> bool:
-    """Return whether the backend of `server` is in HTTP mode. Only there are responses counted."""
-    return server.responses is not None
-
-
 def _is_only_slow(server: ServerView) -> bool:
-    if server.check.state is not CheckState.SLOW or not is_http(server):
+    if server.check.state is not CheckState.SLOW or not server.is_http:
         return False
     return not (server.check.is_agent_down or server.is_excluded)

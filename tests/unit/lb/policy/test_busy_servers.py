@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.failover.busy_servers import BusyServers, backends_with_own_fallback
+from lb.haproxy.failover.backend_rules import backends_with_own_fallback
+from lb.policy.traffic.busy import BusyServers
 from tests.unit.lb.view.views import A, B, row, servers
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")

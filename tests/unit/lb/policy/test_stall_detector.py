@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.haproxy.failover.stall_detector import QUIET_GAP, STALL_THRESHOLD, StallDetector
+from lb.policy.traffic.stalls import QUIET_GAP, STALL_THRESHOLD, StallDetector
 from lb.policy.view import ServerName, Servers, ServerView, Traffic
 
 WEB = ServerName("web", "a")

@@ -1,0 +1,158 @@
+"""Passes each poll of HAProxy to `lb.policy.traffic.judge`, and performs and logs its actions."""
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from gossip.agent.agent import Agent
+from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
+from gossip.settings.duration import Seconds
+from lb.controller import Controller
+from lb.daemon.base_config import BaseConfig
+from lb.daemon.watchdog_process import WatchdogProcess
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.observer import IDLE_INTERVAL
+from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.failover.backend_rules import read_rules
+from lb.haproxy.failover.connections import abort_requests, why_failover_is_limited
+from lb.offload import offload
+from lb.policy.plan import ServerKey
+from lb.policy.rotation import Cause
+from lb.policy.traffic.ejection import Change, EjectionEvent
+from lb.policy.traffic.hung import POLL_INTERVAL, Probes
+from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.judge import Actions, Judge
+from lb.policy.view import ServerName, Servers
+from lb.probes import find_unresponsive
+
+log = logging.getLogger("lb")
+
+BUSY_LOG_INTERVAL = 60.0
+"""Minimum seconds between two warnings that the servers of one backend are busy."""
+
+
+class TrafficTask:
+    """Handles failing, hung and busy servers while `run` is running. `source` returns the settings."""
+
+    def __init__(
+        self,
+        haproxy: HAProxy,
+        balancer: HAProxyBalancer,
+        controller: Controller,
+        source: Callable[[], BaseConfig],
+    ) -> None:
+        self.failover_blocker: str | None = None  # see `why_failover_is_limited`; None until HAProxy responds
+        self._haproxy = haproxy
+        self._balancer = balancer
+        self._controller = controller
+        self._source = source
+        self._watchdog = WatchdogProcess(haproxy)
+        self._idle_wait = trio.CancelScope()
+        self._rules: Mapping[str, BackendRules] = {}
+        self._rules_from: tuple[ParsedConfig | None, Mapping[str, bool | None]] = None, {}
+        self._busy_logged_at: dict[str, float] = {}  # by backend
+
+    async def run(self, agent: Agent) -> None:
+        """Judge each poll, until cancelled."""
+        judge = Judge(self._haproxy.observer.error_rates)
+        views: Servers = {}
+        agent.driver.observers.append(self._observe)
+        try:
+            while True:
+                await self._wait_for_poll(is_fast=judge.needs_fast_polls(Membership.of(agent.driver.node)))
+                view = self._haproxy.observer.latest
+                if view.identity is None or view.servers is views:
+                    continue  # `lb.haproxy.process.outage_monitor` reports a failed poll
+                views, rules = view.servers, await self._current_rules()
+                decisions, membership = self._controller.decisions, Membership.of(agent.driver.node)
+                probes = await offload(
+                    len(views), judge.observe, views, decisions, rules, membership, view.taken_at
+                )
+                actions = await offload(len(views), judge.decide, await _probe(agent, probes))
+                await self._drain(actions, views)
+                with suppress(HAProxyError):
+                    await self._send_commands(actions)
+        finally:
+            agent.driver.observers.remove(self._observe)
+            self._exclude(Cause.EJECTED, {})
+            await self._watchdog.stop()
+
+    async def _wait_for_poll(self, *, is_fast: bool) -> None:
+        if is_fast:
+            await self._haproxy.observer.next_view(POLL_INTERVAL)
+            return
+        with trio.CancelScope() as self._idle_wait:
+            await self._haproxy.observer.next_view(IDLE_INTERVAL)
+
+    def _observe(self, effects: Sequence[Effect], _now: float) -> None:
+        """Choose the interval again if an idle load balancer learns that a host may be hung."""
+        if any(isinstance(effect, MemberSuspected | MemberFailed) for effect in effects):
+            self._idle_wait.cancel()
+
+    async def _current_rules(self) -> Mapping[str, BackendRules]:
+        config, eject = self._balancer.config, self._source().eject_settings
+        if (config, eject) != self._rules_from:
+            lines = len(config.servers) + len(config.other_lines) if config else 0
+            self._rules = await offload(lines, read_rules, config, eject)
+            self._rules_from = config, eject
+        return self._rules
+
+    async def _drain(self, actions: Actions, views: Servers) -> None:
+        # The watchdog comes first, so that gossip-lb may die at any moment.
+        returning = {event.server for event in actions.events if event.change is not Change.SUPERSEDED}
+        await self._watchdog.send_heartbeat([str(name) for name in returning.union(actions.ejected)])
+        self._exclude(Cause.EJECTED, actions.ejected)
+        self._exclude(Cause.UNRESPONSIVE, actions.hung)
+        for event in actions.events:
+            _log(event)
+        for name, seconds in actions.hangs.items():
+            extra: dict[str, object] = {"event": "lb.silent", "server": str(name)}
+            if seconds is None:
+                log.warning("silent server answers again", extra=extra)
+            else:
+                extra |= {"requests": views[name].requests, "for": Seconds(seconds)}
+                log.warning("server and agent are silent: others get the requests", extra=extra)
+
+    def _exclude(self, cause: Cause, servers: Mapping[ServerName, ServerKey]) -> None:
+        subjects = dict.fromkeys(servers.values())
+        # Each report makes the policy build a new snapshot.
+        if subjects != self._controller.decisions.reported.by_cause.get(cause, {}):
+            self._controller.exclude(cause, subjects)
+
+    async def _send_commands(self, actions: Actions) -> None:
+        if self.failover_blocker is None:
+            self.failover_blocker = await why_failover_is_limited(self._haproxy)
+            if self.failover_blocker:
+                log.warning("requests at a frozen host may fail", extra={"reason": self.failover_blocker})
+        for name in await self._balancer.mark_up(actions.to_mark_up):
+            if trio.current_time() >= self._busy_logged_at.get(name.backend, -inf) + BUSY_LOG_INTERVAL:
+                self._busy_logged_at[name.backend] = trio.current_time()
+                extra = {"event": "lb.busy", "backend": name.backend}
+                log.warning("health checks time out: keeping the last servers in rotation", extra=extra)
+        if actions.to_close:
+            await abort_requests(self._haproxy, actions.to_close, use_kernel=not self.failover_blocker)
+
+
+async def _probe(agent: Agent, probes: Probes) -> ProbeResults:
+    members = set(filter(agent.check_member, probes.members))
+    if not probes.servers:
+        return ProbeResults(members)
+    silent = await find_unresponsive((each.host, each.port) for each in probes.servers)
+    return ProbeResults(
+        members, {each.full_name for each in probes.servers if (each.host, each.port) in silent}
+    )
+
+
+def _log(event: EjectionEvent) -> None:
+    extra: dict[str, object] = {"event": "lb.eject", "server": str(event.server), "reason": str(event.change)}
+    if event.ejection is None:
+        log.info("ejection ended", extra=extra)
+        return
+    own, peers = event.ejection.own, event.ejection.peers
+    extra |= {"failed": f"{own.failed}/{own.total}", "others_failed": f"{peers.failed}/{peers.total}"}
+    log.warning("server ejected", extra=extra | {"for": Seconds(event.ejection.duration)})

@@ -1,0 +1,57 @@
+"""What the judge of traffic needs to know, besides the load balancer's counters and the policy's snapshot."""
+
+from collections.abc import Callable, Set
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from gossip.serf.members import MemberStatus
+from gossip.serf.node import SerfNode
+from lb.policy.view import ServerName
+
+
+class Affinity(Enum):
+    """What ties a request to a server. With any affinity, servers get different mixes of requests."""
+
+    NONE = auto()
+    SESSION = auto()  # a cookie, a stick table or a rule; a drained server keeps its clients
+    HASH = auto()  # a drain also moves the clients of the other servers
+
+
+class BackendRules(Struct, frozen=True, kw_only=True):
+    """What the configuration of one backend allows."""
+
+    may_eject: bool = False
+    affinity: Affinity = Affinity.NONE
+    retries_elsewhere: bool = True  # a request whose connection is closed goes to another server
+    has_own_fallback: bool = False  # a rule of the operator tests whether its servers are UP
+
+
+class Membership(Struct, frozen=True):
+    """What the local agent knows about the other members. The functions take a member's name."""
+
+    is_suspect: Callable[[str], bool]
+    has_failed: Callable[[str], bool]
+    last_heard: float  # when any member was last heard
+    probe_interval: float
+
+    @classmethod
+    def of(cls, node: SerfNode) -> "Membership":
+        """Return what `node` knows."""
+
+        def has_failed(name: str) -> bool:
+            member = node.member(name)
+            return member is not None and member.status is MemberStatus.FAILED
+
+        return cls(node.is_suspect, has_failed, node.last_heard, node.config.swim.probe_interval)
+
+    def is_lost(self, member: str) -> bool:
+        """Return whether `member` is suspect or has failed."""
+        return self.is_suspect(member) or self.has_failed(member)
+
+
+class ProbeResults(Struct, frozen=True):
+    """The results of the probes that the judge has requested."""
+
+    members: Set[str] = frozenset()  # those that the agent is probing; it limits their number
+    unresponsive: Set[ServerName] = frozenset()
