@@ -9,7 +9,7 @@ from gossip.agent.agent import Agent
 from gossip.serf.members import MemberStatus
 from lb.api.commands import CommandHandlers
 from lb.api.queries import QueryHandlers
-from lb.api.server import SOCKET_NAME, serve
+from lb.api.server import serve
 from lb.certificates.store import CertificateSet
 from lb.config import LbConfig
 from lb.controller import Controller
@@ -81,7 +81,7 @@ class ControlPlane:
         queries = QueryHandlers(self.reporter, controller, balancer, applier, target, history)
         commands = CommandHandlers(target.changes, applier, history, drains, self._replication, outcomes)
         self._routes = queries.routes | commands.routes
-        self._socket_path = config.target.with_name(SOCKET_NAME)
+        self._socket_path = config.control_socket
         self._agent = agent
         self._core = core
 

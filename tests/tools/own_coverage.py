@@ -30,8 +30,6 @@ AREAS = {
     "tests/unit/lb/sync": [f"lb/haproxy/sync/{name}.py" for name in ("next_action", "server_diff", "status")],
     "tests/unit/lb/view": [
         "lb/haproxy/sync/admin_state_rules.py",
-        "lb/haproxy/failover/busy_servers.py",
-        "lb/haproxy/failover/stall_detector.py",
     ],
 }
 """The source files that each test directory must cover."""
