@@ -14,7 +14,7 @@ NEARNESS_FACTOR = 8
 """How much likelier a test is to fail if it is named after the mutant's module, or after its package."""
 SLOWDOWN_LIMIT = 5
 """A test is stopped when it takes this many times its recorded time, plus the margin below."""
-MARGIN, CPU_MARGIN = 20.0, 2.0
+MARGIN, CPU_MARGIN = 20.0, 0.5
 
 
 def file_of(result: Result) -> str:
@@ -68,7 +68,7 @@ class Trials:
 
     def _is_caused_by(self, mutant: Mutant, failed: Limited, outcome: Outcome) -> bool:
         """Return whether the test passes without the mutant. A failure on real time must also recur."""
-        is_deterministic = _is_unit_test(failed.test) and outcome is Outcome.FAILED
+        is_deterministic = _is_unit_test(failed.test) and outcome is not Outcome.TIMED_OUT
         if is_deterministic and failed.test in self._known_to_pass:
             return True
         if self._server.run(Request([failed]))[0].outcome is not Outcome.PASSED:

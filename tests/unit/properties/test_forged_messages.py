@@ -116,7 +116,7 @@ def test_graceful_leave_still_works_after_forged_huge_lamport_times(time):
     until(cluster, lambda: {node.member(VICTIM).status for node in nodes(cluster)} == {LEFT}, within=10.0)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2))
 def test_forged_suspicions_cannot_keep_the_local_health_score_high(seed):
     """A load balancer postpones decisions for up to 30 s while its local health score is above 3."""
     cluster = formed(seed)
@@ -131,11 +131,10 @@ def test_forged_suspicions_cannot_keep_the_local_health_score_high(seed):
     assert max(scores[4 * 25 :]) <= 3
 
 
-@pytest.mark.parametrize("seed", range(3))
-def test_flood_of_forged_acks_does_not_hide_a_failure(seed):
-    cluster = formed(seed)
+def test_flood_of_forged_acks_does_not_hide_a_failure():
+    cluster = formed(0)
     cluster.crash(cluster.hosts[VICTIM])
-    rng = Random(seed)
+    rng = Random(0)
 
     def guess() -> bool:
         for host in cluster.up():

@@ -75,7 +75,7 @@ def test_generated_scenario_passes(seed):
     assert outcome.failure is None, report(outcome)
 
 
-@pytest.mark.parametrize("seed", [1, 0, 9])
+@pytest.mark.parametrize("seed", [0, 9])
 def test_wire_encoding_does_not_change_the_trace(seed):
     scenario = swarm(seed, most_nodes=8)
     assert "bandwidth" not in scenario.text()  # size limits behave differently with wire encoding

@@ -78,14 +78,14 @@ def test_a_new_suspicion_triggers_a_check_of_the_suspect():
     assert len(rig.sent(Ping)) == 1
 
 
-@pytest.mark.rounds
 def test_only_a_few_members_of_a_large_cluster_check_a_suspect():
-    checking = 0
-    for seed in range(200):
-        rig = Rig(SwimConfig.lan(), members=[f"n{number}" for number in range(1, 100)], seed=seed)
-        rig.suspect("n1", "n2")
-        checking += len(rig.node.detector.checks)
-    assert 2 <= checking <= 25  # 5 % of them, 10 on average
+    members = tuple(f"n{number}" for number in range(1, 100))
+    rig = idle_rig(members=members)
+    for name in members:
+        rig.suspect(name, "accuser")
+        for ping, to in rig.sent(Ping):
+            rig.ack(ping, source=to)
+    assert 1 <= len(rig.sent(Ping)) <= 12  # 5 % of the suspicions
 
 
 @pytest.mark.parametrize("problem", ["health", "lag"])

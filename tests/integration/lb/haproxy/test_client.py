@@ -82,7 +82,7 @@ async def test_manual_server_changes_are_detected(site: HAProxySite) -> None:
 
 
 @pytest.mark.trio
-async def test_missing_haproxy_is_reported_with_a_hint(site: HAProxySite) -> None:
+async def test_missing_haproxy_is_reported_with_a_hint(site: HAProxySite, autojump_clock) -> None:
     assert await site.haproxy.processes() is None
     assert await site.haproxy.identity() is None
     with pytest.raises(UnreachableError, match=r"no such socket \(is haproxy running"):

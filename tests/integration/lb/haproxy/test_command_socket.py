@@ -253,7 +253,7 @@ async def test_reload_times_out_if_the_reload_counter_never_increases(tmp_path: 
             await Master(CommandSocket(tmp_path / "s")).reload(soon(0.2))
 
 
-async def test_reload_tolerates_a_briefly_unreachable_master(tmp_path: Path) -> None:
+async def test_reload_tolerates_a_briefly_unreachable_master(tmp_path: Path, autojump_clock) -> None:
     responses = [processes(), None, processes(reloads=1, worker=12)]
     async with fake_haproxy(tmp_path / "s", *responses):
         done = await Master(CommandSocket(tmp_path / "s", timeout=4.0)).reload(soon())

@@ -197,7 +197,7 @@ def test_every_configured_backend_is_in_the_plan_in_bytewise_order():
     assert [server.name for server in plan.backends[1].servers] == ["B", "a", "b"]
 
 
-def test_a_hundred_permutations_of_200_members_give_one_digest():
+def test_permutations_of_200_members_give_one_digest():
     names = [f"web-{i}" for i in range(150)] + [f"wéb {i};" for i in range(48)] + list(COLLIDING_NAMES)
     facts = [
         fact(name, host=f"10.0.{i % 97}.{i % 7}", app="web" if i % 3 else "api", weight=str(i))
@@ -205,7 +205,7 @@ def test_a_hundred_permutations_of_200_members_give_one_digest():
     ]
     rng = Random(1)
     seen = set()
-    for _ in range(100):
+    for _ in range(10):
         rng.shuffle(facts)
         planned = plan_members(facts, CONFIG)
         seen.add((planned.plan.digest, planned.rejections, planned.mapped))

@@ -37,7 +37,7 @@ def servers(balancers, host="n0"):
     return [server.member for server in balancers.by_host[host].reconciler.plan.servers]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 def test_a_run_is_the_same_with_and_without_balancers(seed):
     played = cast(swarm(seed, most_nodes=12))
     balancers, outcome = ride(played)

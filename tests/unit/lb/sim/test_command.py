@@ -26,11 +26,6 @@ one = ["n3"]
 """
 
 
-def test_a_run_reports_swaps(scenario, capsys):
-    assert gossip_lb(["sim", "run", scenario(CUT_OFF)]) == DONE
-    assert "swaps 3, later undone 1, backends emptied by failures alone 0, " in capsys.readouterr().out
-
-
 @pytest.mark.system
 def test_swarm_reports_swaps_per_run_and_in_total(capsys):
     assert gossip_lb(["sim", "swarm", "--seeds", "0..4", "--most-nodes", "6"]) == DONE
@@ -60,14 +55,15 @@ def test_a_site_can_be_printed_edited_and_run_again(scenario, capsys):
     assert capsys.readouterr().out == drawn
 
 
-def test_the_run_has_the_same_trace_without_balancers(scenario, capsys):
+def test_balancers_add_only_the_line_about_swaps(scenario, capsys):
     played = scenario(CUT_OFF)
-    gossip_lb(["sim", "run", played])
+    assert gossip_lb(["sim", "run", played]) == DONE
     with_balancers = capsys.readouterr().out.splitlines()
     assert gossip(["sim", "run", played]) == DONE
     without = capsys.readouterr().out.splitlines()
     assert [line for line in with_balancers if not line.startswith("swaps ")] == without
-    assert len(with_balancers) == len(without) + 1
+    (swaps,) = set(with_balancers) - set(without)
+    assert swaps.startswith("swaps 3, later undone 1, backends emptied by failures alone 0, ")
 
 
 def test_invariant_violation_fails_the_run(scenario, capsys):
