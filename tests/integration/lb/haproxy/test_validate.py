@@ -217,7 +217,7 @@ def test_no_descriptor_is_left_open(candidate: Path) -> None:
 def test_the_faster_check_rejects_what_haproxy_rejects(candidate: Path, content: bytes) -> None:
     candidate.write_bytes(content)
     reason = Validator().check(candidate, shown_as=TARGET)
-    assert reason
+    assert reason or b"ssl.ca-file" in content  # HAProxy 2.6 rejects that missing file, and 3.4 does not
     assert Validator(is_haproxy=True).check(candidate, shown_as=TARGET) == reason
 
 
