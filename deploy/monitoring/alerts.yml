@@ -78,7 +78,7 @@ groups:
   - name: gossip
     rules:
       - alert: GossipMemberFailed
-        expr: max by (job) (gossip_members{status="failed"}) > 0 and max by (job) (increase(serf_member_failed[10m])) > 0
+        expr: max by (job) (gossip_members_recently_failed) > 0
         labels: {severity: warning}
         annotations:
           summary: A member failed in the last ten minutes and has not come back

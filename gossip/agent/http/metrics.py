@@ -19,6 +19,7 @@ from gossip.agent.http.exposition import CONTENT_TYPE, Family, expose, single
 from gossip.agent.http.message import Request, Response
 from gossip.agent.log.handlers import dropped_lines
 from gossip.drain.holds import Phase
+from gossip.ipc.departures import RECENT_DEPARTURE
 from gossip.serf.effects import (
     Effect,
     MemberFailed,
@@ -103,6 +104,12 @@ class Metrics:
         by_status = Counter(member.status for member in members)
         counts = {s.name.lower(): by_status[s] for s in MemberStatus if s is not MemberStatus.NONE}
         yield Family("gossip_members", "gauge", "Members by status.", counts, "status")
+        since = self._agent.driver.now() - RECENT_DEPARTURE
+        recent = sum(
+            member.status is MemberStatus.FAILED and member.changed_at >= since for member in members
+        )
+        text = "Members that have failed in the last ten minutes, and have not come back."
+        yield single("gossip_members_recently_failed", "gauge", text, recent)
         by_phase = Counter(hold.phase for hold in hold_rows(members))
         holds = {phase.value: by_phase[phase] for phase in Phase}
         yield Family("gossip_holds", "gauge", "Deploys and drains of all members, by phase.", holds, "phase")

@@ -1,5 +1,7 @@
 """``gossip members``: list the cluster members (docs/protocol 8.4)."""
 
+import sys
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import click
@@ -11,6 +13,7 @@ from gossip.cli.rpc_options import agent_options, connected
 from gossip.cli.tag_options import parse_tags
 from gossip.ipc.address import TcpAddress, host_text
 from gossip.ipc.bodies import Member
+from gossip.ipc.client import Client, CommandRefusedError
 
 TITLES = ("NAME", "ADDRESS", "STATUS", "TAGS")
 DETAILED_TITLES = (*TITLES, "PROTOCOL", "RANGE")
@@ -21,6 +24,7 @@ STATUS_COLUMN = 2
     "gossip members", "gossip members --status failed", "gossip members --tag 'svc.shop=.*' --format json"
 )
 @click.command(cls=SerfCommand)
+@click.option("--all", "show_all", is_flag=True, help="On a terminal, also list earlier departures.")
 @click.option("--detailed", is_flag=True, help="Also show protocol versions (text only).")
 @format_option
 @click.option("--name", metavar="REGEXP", default="", help="Only members with this name.")
@@ -36,6 +40,7 @@ STATUS_COLUMN = 2
 @agent_options
 def members(
     *,
+    show_all: bool,
     detailed: bool,
     output_format: str,
     name: str,
@@ -48,7 +53,8 @@ def members(
 ) -> None:
     """List the cluster members with their addresses, statuses and tags.
 
-    A REGEXP must match the whole value.
+    On a terminal and without a filter, only the latest failures and leaves of the last ten minutes are
+    listed, and the others are counted. A REGEXP must match the whole value.
     """
     wanted = parse_tags(tag)
     if role:
@@ -61,11 +67,30 @@ def members(
             if watch_members(lambda: client.members_filtered(name=name, status=status, tags=wanted)):
                 return
         found = client.members_filtered(name=name, status=status, tags=wanted)
-    rows = sorted(found, key=lambda member: member.name)
+        is_for_reading = output_format == "text" and sys.stdout.isatty()
+        is_selected = show_all or name or status or wanted
+        hidden = _earlier_departures(client, found) if is_for_reading and not is_selected else {}
+    rows = sorted((member for member in found if member.name not in hidden), key=lambda member: member.name)
     if output_format == "json":
         show_json({"members": members_json(rows)})
     else:
         show_members(rows, detailed=detailed)
+    if hidden:
+        counts = " and ".join(f"{count} {state}" for state, count in sorted(Counter(hidden.values()).items()))
+        click.echo(f"Not shown: {counts} earlier. Use --all to list them.")
+
+
+def _earlier_departures(client: Client, found: Sequence[Member]) -> dict[str, str]:
+    """Return the status of each member that a terminal omits, by name."""
+    if all(member.status == "alive" for member in found):
+        return {}
+    from gossip.ipc.departures import earlier_departures  # imported late: scripts do not need it
+
+    try:
+        earlier = earlier_departures(client.overview())
+    except CommandRefusedError:  # a Serf agent does not say when a member has departed
+        return {}
+    return {member.name: member.status for member in found if member.name in earlier}
 
 
 def members_json(rows: Sequence[Member]) -> list[dict[str, object]] | None:

@@ -12,6 +12,7 @@ from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
 from gossip.drain.holds import HOLD, REASON
 from gossip.drain.protocol import TAG, in_name
 from gossip.escape import printable
+from gossip.ipc.departures import earlier_departures, is_recent
 from gossip.ipc.overview_bodies import (
     ActiveSuspicion,
     Agreement,
@@ -103,7 +104,11 @@ def natural(name: str) -> tuple[tuple[int, str], ...]:
 def matching_members(cluster: Overview, view: ViewOptions) -> list[MemberOverview]:
     """Return the members that match the filter, sorted."""
     wanted = view.filter.lower()
-    return sorted((m for m in cluster.members if wanted in _all_text(m)), key=SORTS[view.sort])
+    rows = sorted((m for m in cluster.members if wanted in _all_text(m)), key=SORTS[view.sort])
+    if view.sort == "state":
+        earlier = earlier_departures(cluster)
+        rows.sort(key=lambda member: member.name in earlier)
+    return rows
 
 
 def render_screen(
@@ -201,9 +206,13 @@ def _is_service(tag: str) -> bool:
 
 def _summary(cluster: Overview, width: int, paint: Callable[[str, str], str]) -> str:
     counts = Counter(map(state_of, cluster.members))
-    total = len(cluster.members) - counts["left"]
+    earlier = sum(member.status == "failed" and not is_recent(member, cluster) for member in cluster.members)
+    counts["failed"] -= earlier
+    total = counts.total() - counts["left"]
     parts = [f"{counts[state]} {state}" for state in ORDER[:3] if counts[state]]
     text = f"{total} member{'' if total == 1 else 's'}, {', '.join(parts) or 'all alive'}"
+    if earlier:
+        text += f"; {earlier} failed earlier"
     seen_by = f"seen by {printable(cluster.observer)}" if cluster.observer else ""
     return paint("title", text) + fit(seen_by, max(0, width - len(text)), right=True)
 
