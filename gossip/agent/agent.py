@@ -49,6 +49,7 @@ from gossip.settings.source import Source
 if TYPE_CHECKING:
     from gossip.agent.diagnosis.consistency import ConsistencyCheck
     from gossip.agent.diagnosis.doctor import Doctor
+    from gossip.agent.diagnosis.network_check import NetworkCheck
     from gossip.agent.event_handlers.scripts import EventScripts
     from gossip.agent.flight_recorder import FlightRecorder
     from gossip.agent.http.exposition import Family
@@ -122,6 +123,7 @@ class Agent:
         self.ready = trio.Event()  # set when the agent is serving and has completed its first join
         self.before_finish_leave: Callable[[], Awaitable[None]] | None = None
         self.rename: Callable[[], str] | None = None  # gives the next run a new name, and returns it
+        self.cached_seeds: Collection[str] = ()  # peers of an earlier run in `retry_join`, which may be gone
         self.exit_code = EXIT_LEFT
         self._leave_requested = trio.Event()
         self._stops_when_left = False
@@ -408,7 +410,17 @@ class Agent:
         """The component that checks for network problems between this agent and its peers."""
         from gossip.agent.diagnosis.doctor import Doctor  # rarely needed
 
-        return Doctor(self.driver, self.queries)
+        return Doctor(self.driver, self.queries, self.network)
+
+    @property
+    def network(self) -> "NetworkCheck":
+        """The component that names network layouts in which the cluster cannot work."""
+        from gossip.agent.diagnosis.network_check import NetworkCheck  # rarely needed
+
+        seeds = dict.fromkeys((*self.config.start_join, *self.config.retry_join))
+        return NetworkCheck(
+            self.driver, self.cases, [seed for seed in seeds if seed not in self.cached_seeds]
+        )
 
     @cached_property
     def agreement(self) -> "ConsistencyCheck":

@@ -156,7 +156,7 @@ async def run(
         balancer.begin(restored)
         extra = seeds(await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file), restored.claims)
         fresh = None if reload is None else lambda: _with_seeds(reload(balancer), extra)
-        code = await _serve(_with_seeds(agent_config, extra), balancer, fresh)
+        code = await _serve(agent_config, extra, balancer, fresh)
         await balancer.end(code)
     finally:
         balancer.close()
@@ -175,15 +175,22 @@ def _with_seeds(config: AgentConfig, extra: Sequence[str]) -> AgentConfig:
 
 
 async def _serve(
-    agent_config: AgentConfig, balancer: Daemon, reload: Callable[[], AgentConfig] | None
+    agent_config: AgentConfig,
+    extra_seeds: Sequence[str],
+    balancer: Daemon,
+    reload: Callable[[], AgentConfig] | None,
 ) -> int:
     with trio.open_signal_receiver(signal.SIGUSR2) as signals:
 
         async def handle_signals(agent: service.Agent) -> None:
             await balancer.handle_signals(signals, agent)
 
-        tasks = (*balancer.tasks, handle_signals)
-        return await service.run(agent_config, observers=[balancer.observe], panels=tasks, reload=reload)
+        async def mark_cached_seeds(agent: service.Agent) -> None:
+            agent.cached_seeds = set(extra_seeds) - {*agent_config.start_join, *agent_config.retry_join}
+
+        config = _with_seeds(agent_config, extra_seeds)
+        tasks = (*balancer.tasks, handle_signals, mark_cached_seeds)
+        return await service.run(config, observers=[balancer.observe], panels=tasks, reload=reload)
 
 
 def stop(

@@ -28,6 +28,7 @@ from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
 
 if TYPE_CHECKING:
+    from gossip.agent.diagnosis.network_check import NetworkCheck
     from gossip.agent.node.driver import Driver
     from gossip.agent.queries import QueryRouter
     from gossip.serf.members import SerfMember
@@ -43,7 +44,8 @@ ROUND_GRACE_PERIOD = 1.0
 class Doctor:
     """Checks the network paths to the peers on request. Concurrent requests run one after the other."""
 
-    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter, network: NetworkCheck) -> None:
+        self._network = network
         self._driver = driver
         self._queries = queries
         self._busy = trio.Lock()
@@ -67,11 +69,16 @@ class Doctor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._ask_for_acks, {member.name for member in peers}, acked)
                 nursery.start_soon(self._check_paths, results)
+                seed_faults = await self._network.probe_seeds()
             # The other peers disappeared before they could be checked.
             tried = [member for member in peers if results[member.name][0]]
             reports = [self._report(member, results[member.name], acked) for member in tried]
             holds = hold_rows(node.members())
-            findings = (*diagnose(self._observations(reports, len(alive))), *failed_deploys(holds))
+            findings = (
+                *diagnose(self._observations(reports, len(alive))),
+                *seed_faults,
+                *failed_deploys(holds),
+            )
             return Diagnosis(node.name, len(tried), len(alive), findings, holds, duration(time.time()))
 
     async def _check_paths(self, results: dict[str, list[int]]) -> None:
@@ -175,4 +182,5 @@ class Doctor:
             conflicts=symptoms.conflicts,
             delays=symptoms.delays,
             is_encrypted=driver.is_encrypted,
+            network_faults=self._network.link_faults(),
         )

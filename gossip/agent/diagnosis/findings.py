@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
+from gossip.agent.diagnosis.network_faults import ERROR, UDP, WARNING, nat_remedy
 from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
 from gossip.drain.holds import Phase
 from gossip.ipc.doctor_bodies import DoctorFinding
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
 
     from gossip.ipc.overview_bodies import HoldOverview
 
-ERROR, WARNING = "error", "warning"
 ENCRYPTION_ERROR_HINTS = ("crypt",)
 """Substrings of a rejection reason which show that the keys differ, or that only one side has a key."""
 MISSED_PUSH_PULLS = 10
@@ -80,13 +80,18 @@ class Observations(Struct, frozen=True):
     conflicts: dict[str, Conflict]
     delays: Sequence[Delay]
     is_encrypted: bool
+    network_faults: Sequence[DoctorFinding] = ()
+    """The findings of `gossip.agent.diagnosis.network_faults`."""
 
 
 def diagnose(seen: Observations) -> list[DoctorFinding]:
     """Return all findings, errors first."""
+    causes = [fault for fault in seen.network_faults if fault.check != UDP]  # `_udp` adds the direction
+    explained = {cause.peer for cause in causes}
     findings = [
+        *causes,
         *_own_address(seen),
-        *(finding for peer in seen.peers for finding in _paths(seen, peer)),
+        *(finding for peer in seen.peers if peer.name not in explained for finding in _paths(seen, peer)),
         *_inbound_streams(seen),
         *_keys(seen),
         *_names(seen),
@@ -152,10 +157,13 @@ def _udp(seen: Observations, peer: PeerReport) -> DoctorFinding:
     is_heard = peer.query_acked or (peer.heard is not None and peer.heard <= _max_normal_silence(seen))
     sender, receiver = (seen.name, peer.name) if is_heard else (peer.name, seen.name)
     port = peer.address.port if is_heard else seen.address.port
-    remedy = f"open UDP port {port} on {receiver} for {sender}: firewall, security group, port mapping"
+    remedy = (
+        f"open UDP port {port} on {receiver} for {sender}: firewall, security group, port mapping; "
+        f"if it is open, delete a stale NAT entry: {nat_remedy(receiver, port)}"
+    )
     if not is_heard:
         remedy += "; run 'gossip doctor' on the peer to check the other direction"
-    return DoctorFinding(ERROR, "udp", peer.name, f"{sender} -> {receiver}", evidence, remedy)
+    return DoctorFinding(ERROR, UDP, peer.name, f"{sender} -> {receiver}", evidence, remedy)
 
 
 def _max_normal_silence(seen: Observations) -> float:
@@ -199,7 +207,7 @@ def _address_of_peer(peer: PeerReport, evidence: str) -> DoctorFinding:
 
 
 def _own_address(seen: Observations) -> Iterator[DoctorFinding]:
-    """Yield a finding if peers cannot reach the address that this agent advertises."""
+    """Yield a finding if this agent advertises a loopback address to other machines."""
     if ip_address(seen.address.host).is_loopback:
         elsewhere = [peer for peer in seen.peers if not ip_address(peer.address.host).is_loopback]
         if elsewhere:
@@ -212,20 +220,6 @@ def _own_address(seen: Observations) -> Iterator[DoctorFinding]:
                 f"elsewhere, such as {elsewhere[0].name} at {elsewhere[0].address}",
                 "set --advertise to an address of this machine that peers can reach",
             )
-        return
-    cut_off = [peer for peer in seen.peers if peer.stream and not peer.small and not peer.query_acked]
-    nothing_received = all(peer.heard is None for peer in seen.peers) and not seen.streams_from
-    all_cut_off = bool(cut_off) and len(cut_off) == len(seen.peers)
-    if all_cut_off and nothing_received and seen.running > _max_normal_silence(seen):
-        yield DoctorFinding(
-            ERROR,
-            "address",
-            "",
-            "peers -> " + seen.name,
-            f"nothing has ever arrived at {seen.address}, which this agent advertises: no datagram and no "
-            f"stream in {seen.running:.0f} s, though {len(cut_off)} peers answer over TCP",
-            "set --advertise to an address that peers can reach, or open its UDP and TCP port",
-        )
 
 
 def _inbound_streams(seen: Observations) -> Iterator[DoctorFinding]:

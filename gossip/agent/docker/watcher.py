@@ -162,6 +162,7 @@ class Watcher:
             self._log_engine_error(error)
 
     async def _resync_periodically(self, nursery: trio.Nursery, is_podman: bool) -> None:
+        host = self._host
         while True:
             await trio.sleep(PODMAN_RESYNC_INTERVAL if is_podman else RESYNC_INTERVAL)
             try:
@@ -170,6 +171,9 @@ class Watcher:
                 self._log_engine_error(error)
                 nursery.cancel_scope.cancel()  # reconnect: the event stream may be dead without being closed
                 return
+            if host != self._host:  # the choice among a container's published ports depends on it
+                host = self._host
+                changed |= set(self._containers.snapshot())
             self._start_refreshes(nursery, changed | self._containers.due_for_inspection(self._refreshes))
 
     async def _compare_with_list(self) -> set[str]:

@@ -205,6 +205,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
     driver = agent.driver
     machine = os.uname()
     encrypted = {"encrypted": str(driver.is_encrypted).lower()}
+    faults = {fault.check: f"{fault.seen}; {fault.remedy}" for fault in agent.network.summary()}
     return Stats(
         {
             "agent": {"name": driver.node.name},
@@ -230,6 +231,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
                 "withheld_lines": str(driver.event_log.withheld),
             },
             "event_handlers": agent.event_scripts.describe() if agent.event_scripts else {},
+            **({"network": faults} if faults else {}),
             **{section: read() for section, read in agent.extra_stats.items()},
         }
     )

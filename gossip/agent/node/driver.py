@@ -208,8 +208,6 @@ class Driver:
                 )
             )
 
-        if not initiated:
-            self.symptoms.stream(peer, self.now())
         if is_small(remote):
             merge(remote)
             return
@@ -293,6 +291,8 @@ class Driver:
                 self.event_log.report_key(str(source), keys, start)
             if source in self.node.swim.table.name_at:
                 self.symptoms.datagram(source, start)
+            else:
+                self.symptoms.unknown_source(source, start)
             parts = admission.bounded(opened, source, start)
             batch, rest = _next_batch(parts)
             self._handle(batch, source, len(datagram), start)

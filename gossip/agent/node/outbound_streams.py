@@ -12,7 +12,6 @@ from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.members import MemberEventLog
 from gossip.agent.node.join import Apply, Joins
 from gossip.agent.node.streams import StreamHost, Streams
-from gossip.agent.node.symptoms import Symptoms
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.local_state import OwnState
@@ -33,7 +32,6 @@ class OutgoingHost(StreamHost, Protocol):
     """The part of the driver's interface that `OutgoingStreams` uses."""
 
     event_log: MemberEventLog
-    symptoms: Symptoms
 
     @property
     def apply(self) -> Apply:
@@ -137,7 +135,9 @@ class OutgoingStreams:
         if probe is None:  # the probe has ended, or the ping belongs to `gossip doctor`
             return
         await trio.sleep_until(probe.deadline)
-        if not probe.is_acked:
+        member = self._host.node.member(ping.node)
+        if member is not None and not probe.is_acked:
+            self._host.symptoms.tcp_only_probe(member, self._host.now())
             self._host.event_log.report_tcp_only(ping.node, ping.to, self._host.now())
 
     async def _accepted(self, ping: OpenStreamPing, _local: str) -> None:

@@ -71,6 +71,10 @@ class SeedTable:
         """The seeds, oldest first."""
         return list(self._addresses)
 
+    def addresses(self, seed: str) -> Sequence[Address]:
+        """Return the result of the latest lookup of `seed`."""
+        return self._addresses.get(seed, ())
+
     def remember(self, seeds: Iterable[str]) -> None:
         """Add `seeds`. Beyond `MAX_SEEDS`, new seeds are ignored, so that the configured ones stay."""
         for seed in seeds:
@@ -105,7 +109,7 @@ class SeedTable:
 
     def silent(self, seed: str, now: float) -> list[Address]:
         """Return the addresses of `seed` that neither accept nor refuse connections."""
-        return [to for to in self._addresses.get(seed, ()) if self._is_silent(to, now)]
+        return [to for to in self.addresses(seed) if self._is_silent(to, now)]
 
     def _is_silent(self, to: Address, now: float) -> bool:
         contacts = self._contacts.get(to)

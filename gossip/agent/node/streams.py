@@ -25,6 +25,7 @@ from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.own_address import OwnAddress
+from gossip.agent.node.symptoms import Symptoms
 from gossip.agent.node.transport import Transport, connect
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.local_state import OwnState
@@ -65,6 +66,7 @@ class StreamHost(Protocol):
 
     node: SerfNode
     own_address: OwnAddress
+    symptoms: Symptoms
 
     def now(self) -> float:
         """Return the monotonic time in seconds."""
@@ -182,9 +184,10 @@ class Streams:
             await stream.send_all(self._envelope.stream(encode(ErrorMessage(problem)), reply=True))
             return
         slot.since = None  # mark the connection as busy, so that it is not evicted as idle
+        if message is None:
+            return
+        host.symptoms.stream(incoming.peer, host.now())
         match message:
-            case None:
-                pass
             case Ping():
                 if (ack := host.node.answer_stream_ping(message)) is not None:
                     await stream.send_all(self._envelope.stream(encode(ack), reply=True))

@@ -11,6 +11,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from gossip.serf.effects import Effect
+from gossip.serf.members import SerfMember
 from gossip.swim.effects import MessageRejected, NameConflict, PingFromElsewhere
 from gossip.wire.address import Address
 
@@ -24,6 +25,8 @@ NOTEWORTHY_DELAY = 0.1
 """A wake-up is recorded if it is at least this many seconds late."""
 WINDOW = 600.0
 """Seconds after which a symptom expires."""
+RECENT = 60.0
+"""Seconds for which a symptom shows that a fault persists."""
 
 
 T = TypeVar("T")
@@ -46,6 +49,15 @@ class Conflict(Struct):
     at: float
 
 
+class TcpOnlyProbes(Struct, frozen=True):
+    """Consecutive probes that a member has acked only over TCP, and the time of the latest one."""
+
+    count: int
+    at: float
+    rtts: tuple[float, ...]
+    """The member's round-trip times. They change with every ack over UDP."""
+
+
 class Delay(Struct, frozen=True, gc=False):
     """The event loop woke up `late` seconds after it should have."""
 
@@ -64,6 +76,9 @@ class Symptoms:
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
         self.elsewhere: dict[str, tuple[Address, float]] = {}
+        self.tcp_only: dict[str, TcpOnlyProbes] = {}  # by member name
+        # By host: the source of a valid datagram that came from no member's address, and when it was seen.
+        self.unknown_sources: dict[str, tuple[Address, float]] = {}
         self.delays: deque[Delay] = deque(maxlen=MAX_DELAYS)
 
     def datagram(self, source: Address, now: float) -> None:
@@ -71,6 +86,18 @@ class Symptoms:
         self.datagrams[source] = now
         if len(self.datagrams) > MAX_DATAGRAM_SOURCES:
             del self.datagrams[next(iter(self.datagrams))]
+
+    def unknown_source(self, source: Address, now: float) -> None:
+        """Record that a valid datagram arrived from an address that no member advertises."""
+        self.unknown_sources[source.host] = source, now
+        _drop_oldest(self.unknown_sources)
+
+    def tcp_only_probe(self, member: SerfMember, now: float) -> None:
+        """Record that `member` has acked a probe over TCP, but not over UDP."""
+        known = self.tcp_only.pop(member.name, None)
+        earlier = known.count if known and known.rtts == member.rtts and now - known.at <= RECENT else 0
+        self.tcp_only[member.name] = TcpOnlyProbes(earlier + 1, now, member.rtts)
+        _drop_oldest(self.tcp_only)
 
     def complaint(self, peer: str, reason: str, now: float) -> None:
         """Record a protocol error by `peer` (host:port)."""

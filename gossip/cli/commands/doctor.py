@@ -28,9 +28,10 @@ HEALTHY, HAS_FINDINGS = 0, 1
 def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     """Check for network and configuration problems, and suggest a fix for each.
 
-    The agent pings its peers with small and full-size UDP datagrams, and over TCP. It also reports what it
-    has noticed in the last ten minutes, such as mismatched keys, duplicate names or a stalled process. The
-    check takes a few seconds if something is wrong.
+    The agent pings its peers with small and full-size UDP datagrams, and over TCP. It connects to the seeds
+    that are not in the cluster. It also reports what it has noticed in the last ten minutes, such as
+    mismatched keys, duplicate names or a stalled process. The check takes a few seconds if something is
+    wrong.
 
     Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
     Problems that the load balancers report are shown as in 'gossip status', but do not change the exit code.
@@ -41,7 +42,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:
         diagnosis = client.examine()
         report = query_traffic(client, client.overview(), QUERY_TIMEOUT)
-    traffic = [line for line in report.lines if line.severity is not Severity.OK]
+    found = {finding.seen for finding in diagnosis.findings}  # a load balancer also reports its own findings
+    traffic = [line for line in report.lines if line.severity is not Severity.OK and line.text not in found]
     if output_format == "json":
         show_json(_as_json(diagnosis, traffic))
     else:

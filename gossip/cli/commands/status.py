@@ -10,7 +10,7 @@ from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity
+from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity, worst_first
 from gossip.escape import printable
 
 if TYPE_CHECKING:
@@ -46,12 +46,20 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         cluster = client.overview()
         source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
         host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
-    lines = lines or (NO_BALANCER,)
+        faults = client.stats().get("network", {}).values()
+    lines = _with_own_faults(lines or (NO_BALANCER,), faults)
     if output_format == "json":
         show_json(_as_json(cluster, source, lines, host))
     else:
         click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host))))
     return CLIENTS_AFFECTED if lines[0].severity in (Severity.CRITICAL, Severity.UNKNOWN) else DONE
+
+
+def _with_own_faults(lines: Sequence[HealthLine], faults: Iterable[str]) -> tuple[HealthLine, ...]:
+    """Add this agent's network faults. If it is a load balancer, `lines` has them without their remedies."""
+    own = [HealthLine(Severity.WARNING, fault) for fault in faults]
+    others = [line for line in lines if not any(fault.text.startswith(line.text) for fault in own)]
+    return tuple(worst_first([*others, *own]))
 
 
 def _as_text(

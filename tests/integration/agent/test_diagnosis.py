@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from gossip.agent.diagnosis.findings import MISSED_PUSH_PULLS, Observations, PeerReport, diagnose
 from gossip.agent.node.symptoms import Conflict, Delay, PeerErrors
+from gossip.ipc.doctor_bodies import DoctorFinding
 from tests.unit.swim.harness import address_of
 
 WELL = PeerReport(
@@ -68,14 +69,12 @@ def test_responsive_peer_may_ping_from_another_address():
     assert findings_of(replace(WELL, elsewhere=address_of("n9"))) == []
 
 
-def test_agent_that_was_never_reached_suspects_its_own_address():
-    assert ("address", "", "peers -> me") in findings_of(unhealthy(stream=3), running=60.0)
-    assert ("address", "", "peers -> me") not in findings_of(unhealthy(stream=3, heard=3.0), running=60.0)
-    assert ("address", "", "peers -> me") not in findings_of(unhealthy(stream=3), running=1.0)
-    came = {address_of("n1").host: 900.0}
-    assert ("address", "", "peers -> me") not in findings_of(
-        unhealthy(stream=3), running=60.0, streams_from=came
-    )
+@pytest.mark.parametrize(
+    ("check", "finding"), [("nat", ("nat", "n1", "")), ("udp", ("udp", "n1", "n1 -> me"))]
+)
+def test_only_a_known_cause_replaces_the_advice_to_open_a_port(check, finding):
+    fault = DoctorFinding("error", check, "n1", "", "seen", "remedy")
+    assert findings_of(unhealthy(stream=3), network_faults=[fault]) == [finding]
 
 
 def test_long_absence_of_inbound_streams_is_a_finding():

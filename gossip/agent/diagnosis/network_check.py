@@ -1,0 +1,165 @@
+"""Collects the evidence for `gossip.agent.diagnosis.network_faults` from a running agent."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+import trio
+
+from gossip.agent.diagnosis.member_history import MemberHistory
+from gossip.agent.diagnosis.network_faults import Link, link_fault, silent_seed, unresolved_seed
+from gossip.agent.node.advertise import is_ipv6
+from gossip.agent.node.driver import Driver
+from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
+from gossip.agent.node.join import failure_outcome
+from gossip.agent.node.seed_table import SILENT_AFTER, Outcome
+from gossip.agent.node.symptoms import RECENT
+from gossip.agent.node.transport import connect
+from gossip.ipc.doctor_bodies import DoctorFinding
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.wire.address import Address
+
+MIN_TCP_ONLY_PROBES = 3
+"""How many probes must have been acked only over TCP, so that a lost datagram is not a fault."""
+PROBE_TIMEOUT = 3.5
+"""Seconds that ``gossip doctor`` waits for a seed's lookup, and for a connection. TCP tries three times."""
+MAX_PROBES_PER_SEED = 16
+
+
+class NetworkCheck:
+    """Finds the network faults around one agent. `seeds` are those that an operator expects to respond."""
+
+    def __init__(self, driver: Driver, history: MemberHistory, seeds: Sequence[str]) -> None:
+        self._driver = driver
+        self._node = driver.node
+        self._history = history
+        self._seeds = seeds
+
+    def summary(self) -> list[DoctorFinding]:
+        """Return one fault of each kind, without sending anything."""
+        table, now = self._driver.outgoing.joins.table, self._driver.now()
+        findings = self.link_faults()
+        if now - self._driver.symptoms.since >= SILENT_AFTER:
+            for seed in self._seeds:
+                findings += self._seed_faults(seed, table.addresses(seed), table.silent(seed, now))
+        first: dict[str, DoctorFinding] = {}
+        for finding in findings:
+            first.setdefault(finding.check, finding)
+        return list(first.values())
+
+    def link_faults(self) -> list[DoctorFinding]:
+        """Return a finding for each member that is running, but does not ack UDP pings."""
+        names = {*self._driver.symptoms.tcp_only, *(name for name, _ in self._history)} - {self._node.name}
+        findings = []
+        for name in sorted(names):
+            member = self._node.member(name)
+            if member is None or member.status is MemberStatus.LEFT:
+                continue
+            link = self._tcp_only_link(member) or self._unreachable_link(member)
+            if link is not None and (finding := link_fault(link)) is not None:
+                findings.append(finding)
+        return findings
+
+    async def probe_seeds(self) -> list[DoctorFinding]:
+        """Resolve the seeds now, and connect to their addresses that are not in the cluster."""
+        findings: list[DoctorFinding] = []
+
+        async def probe(seed: str) -> None:
+            addresses: Sequence[Address] = ()
+            with trio.move_on_after(PROBE_TIMEOUT):
+                addresses = (await self._driver.outgoing.joins.look_up(seed)).addresses
+            silent = await _find_silent(self._missing(addresses)[:MAX_PROBES_PER_SEED])
+            findings.extend(self._seed_faults(seed, addresses, silent))
+
+        async with trio.open_nursery() as nursery:
+            for seed in self._seeds:
+                nursery.start_soon(probe, seed)
+        return sorted(findings, key=lambda finding: finding.seen)
+
+    def _seed_faults(
+        self, seed: str, addresses: Sequence[Address], silent: Sequence[Address]
+    ) -> Iterator[DoctorFinding]:
+        if not addresses and self._node.count_alive() == 1:
+            yield unresolved_seed(self._node.name, seed)
+        elif silent and (missing := self._missing(silent)):
+            yield silent_seed(self._node.name, seed, missing)
+
+    def _missing(self, addresses: Iterable[Address]) -> list[Address]:
+        """Return those of a seed's `addresses` at which the cluster should have a member, but has none."""
+        known = set()
+        for member in self._node.members():
+            is_still_in_dns = member.status is MemberStatus.LEFT and self._is_recent(member.changed_at)
+            if is_still_in_dns or member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING):
+                known.add(member.address)
+        missing = [address for address in addresses if address not in known]
+        if self._node.count_alive() == 1:
+            return missing
+        families = {is_ipv6(address.host) for address in known}
+        return [address for address in missing if is_ipv6(address.host) in families]
+
+    def _tcp_only_link(self, member: SerfMember) -> Link | None:
+        symptoms = self._driver.symptoms
+        probes = symptoms.tcp_only.get(member.name)
+        if probes is None or probes.count < MIN_TCP_ONLY_PROBES or not self._is_recent(probes.at):
+            return None
+        if probes.rtts != member.rtts or member.status is MemberStatus.FAILED:
+            return None
+        source, seen_at = symptoms.unknown_sources.get(member.address.host, (None, 0.0))
+        is_translated = self._is_recent(seen_at) and source not in self._node.swim.table.name_at
+        return Link(
+            observer=self._node.name,
+            observer_address=self._driver.own_address.current,
+            peer=member.name,
+            peer_address=member.address,
+            is_tcp_only=True,
+            source=source if is_translated else None,
+            other_local_host=self._other_local_host(member.address),
+            was_observer_reached=bool(symptoms.datagrams or symptoms.streams),
+        )
+
+    def _unreachable_link(self, member: SerfMember) -> Link | None:
+        """Return the link to a member that has never acked, but has shown life since a probe failed."""
+        case = self._history.case(member.name)
+        if case is None or member.rtts or member.address in self._driver.symptoms.datagrams:
+            return None
+        entries = [entry for entry in case.entries if entry.address == member.address]
+        failures = [entry.at for entry in entries if entry.evidence and entry.evidence.probe]
+        if not failures:
+            return None
+        returns = [entry.at for entry in entries if entry.kind in ("refuted", "returned")]
+        source, seen_at = self._driver.symptoms.elsewhere.get(member.name, (None, 0.0))
+        is_sending = seen_at > failures[0] and self._is_recent(seen_at)
+        return Link(
+            observer=self._node.name,
+            observer_address=self._driver.own_address.current,
+            peer=member.name,
+            peer_address=member.address,
+            returns=len(returns) if any(map(self._is_recent, returns)) else 0,
+            source=source if is_sending else None,
+        )
+
+    def _other_local_host(self, to: Address) -> str | None:
+        advertised = self._driver.own_address.current
+        is_local = source_towards(advertised) == advertised.host  # otherwise it belongs to a NAT router
+        if not is_local or self._driver.transport.address.host not in UNSPECIFIED:
+            return None
+        local = source_towards(to)
+        return local if local not in ("", advertised.host) else None
+
+    def _is_recent(self, at: float) -> bool:
+        return self._driver.now() - at <= RECENT
+
+
+async def _find_silent(addresses: Sequence[Address]) -> list[Address]:
+    silent = []
+
+    async def probe(to: Address) -> None:
+        try:
+            with trio.fail_after(PROBE_TIMEOUT):
+                await (await connect(to)).aclose()
+        except (OSError, trio.TooSlowError) as error:
+            if failure_outcome(error) is Outcome.SILENT:
+                silent.append(to)
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(probe, address)
+    return silent
