@@ -44,6 +44,7 @@ from gossip.journald import format_fatal_error
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
 PROGRAM = "gossip agent"
+REPORT_BUG = "please report it with the traceback in the repository's issue tracker"
 Panel = BackgroundTask  # the name in released versions
 
 log = logging.getLogger("gossip.agent")
@@ -92,9 +93,7 @@ def main(
         except KeyboardInterrupt:  # before the signal handlers were installed
             pass
         except Exception:
-            handler.say(
-                f"{traceback.format_exc()}this is a bug in gossip: please report it with the traceback"
-            )
+            handler.say(f"{traceback.format_exc()}this is a bug in gossip: {REPORT_BUG}")
         return EXIT_FAILED
 
 

@@ -34,6 +34,7 @@ from gossip.drain.targets import Endpoint, all_targets, endpoints
 from gossip.errors import ConfigError
 from gossip.host_port import parse_port
 from gossip.run import reports
+from gossip.run.process_table import may_own_socket
 from gossip.settings.duration import Seconds
 
 PR_SET_PDEATHSIG = 1
@@ -165,10 +166,13 @@ def _report_late_port(ports: list[Endpoint], parent: int | None) -> None:
 def _accepts_connections(endpoint: Endpoint) -> bool:
     """Look for a listener first, because a connection without a request shows in the application's log."""
     host, port = endpoint
-    for address, _ in listeners(port):
+    inodes = []
+    for address, inode in listeners(port):
         is_reachable = str(address) == host if host else not address.is_loopback
         if is_reachable or address.is_unspecified:
-            return True
+            inodes.append(inode)
+    if inodes:  # with host networking, the listener may belong to another container
+        return may_own_socket(os.getppid(), inodes)
     return bool(host) and not probe(endpoint, "", {}, is_own=True).problem
 
 

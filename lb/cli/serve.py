@@ -269,6 +269,5 @@ def main(
         except OSError as error:
             handler.say(f"{PROGRAM}: cannot run: {one_line(str(error))}")
         except Exception:
-            bug = "this is a bug in gossip-lb: please report it with the traceback"
-            handler.say(traceback.format_exc() + bug)
+            handler.say(f"{traceback.format_exc()}this is a bug in gossip-lb: {service.REPORT_BUG}")
         return EXIT_FAILED

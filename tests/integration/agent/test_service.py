@@ -636,5 +636,5 @@ def test_bug_is_reported_as_a_bug(tmp_path, monkeypatch, capsys):
     assert lines[0] == "Traceback (most recent call last):"
     assert lines[-2:] == [
         "ZeroDivisionError",
-        "this is a bug in gossip: please report it with the traceback",
+        "this is a bug in gossip: please report it with the traceback in the repository's issue tracker",
     ]
