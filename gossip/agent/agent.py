@@ -467,16 +467,16 @@ class Agent:
         log.info("leaving gracefully", extra={"member": self.name})
         notify(STOPPING, self.environ)
         timeout = self.config.leave_timeout
-        await self._run_leave_stages(timeout)
+        await self._run_leave_stages()
         if not self.driver.leave_finished.is_set():
             log.warning("leave timed out: stopping anyway", extra={"after": Seconds(timeout)})
         self._left.set()
         if self._stops_when_left:
             self.stop()
 
-    async def _run_leave_stages(self, timeout: float) -> None:
-        """Drain, and then leave. The leave message is sent even if the drain has used all of `timeout`."""
-        driver = self.driver
+    async def _run_leave_stages(self) -> None:
+        """Drain, and then leave. The leave message is sent even if the drain has used all the time."""
+        driver, timeout = self.driver, self.config.leave_timeout
         deadline = trio.current_time() + timeout
         drain = LeaveDrain(driver, self.queries, timeout)
         driver.apply(lambda node, now: node.begin_leave(now))
