@@ -146,7 +146,11 @@ def _run(files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str
         trials = Trials(sandbox, server)
         for mutant, location in zip(mutants, locations, strict=True):
             name = f"{mutant.module}:{mutant.lines[0]} {mutant.change}"
-            if killer := trials.find_killer(mutant, chosen[location]):
+            killer = trials.find_killer(mutant, chosen[location])
+            if killer is None and coverage.runs_on_import(location):
+                tests_of_module = choose_tests(mutant.module, coverage.tests_of(location[:1]), budget)
+                killer = trials.find_killer_on_import(mutant, tests_of_module)
+            if killer:
                 killed += 1
                 line = f"killed   {name}  [{killer.outcome.value}: {killer.test}]"
             else:

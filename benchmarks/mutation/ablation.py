@@ -4,20 +4,14 @@ The exit code is 1 if a rule can be disabled without any failure.
 """
 
 import argparse
-import re
-import subprocess
 import sys
 import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.mutation.sandbox import Sandbox, working_tree
+from benchmarks.mutation.sandbox import PYTEST, Sandbox, working_tree
 
-TIME_LIMIT = 900.0
-"""Seconds for one rule. Simulated sites that do not converge run until their timeout, which is slow."""
-
-_PYTEST = ("-m", "pytest", "-qx", "--tb=no", "-rfE", "--isolate", "--require-programs")
 _SIMULATE_SITES = """
 import sys
 from gossip.sim.run import ScenarioRun
@@ -71,32 +65,23 @@ def main(arguments: Sequence[str]) -> int:
     sources = {rule: rule.disabled_in(files[rule.module].decode()) for rule in rules}
     sandbox = Sandbox("ablation", files)
     for command in {_command(rule, sites=0) for rule in rules}:
-        if failure := _first_failure(sandbox, command):
+        if failure := sandbox.first_failure(*command):
             sys.exit(f"with all rules enabled, this already fails: {failure}")
     print("| rule | what fails without it |\n|---|---|")
     failures = []
     for rule, source in sources.items():
         with sandbox.changed(rule.module, source):
-            failures.append(_first_failure(sandbox, _command(rule, options.sites)))
+            failures.append(sandbox.first_failure(*_command(rule, options.sites)))
         print(f"| {rule.name} | {failures[-1] or '**nothing**'} |", flush=True)
     return int(None in failures)
 
 
 def _command(rule: Rule, sites: int) -> tuple[str, ...]:
-    return (*_PYTEST, *rule.tests.split()) if rule.tests else ("-c", _SIMULATE_SITES, str(sites))
-
-
-def _first_failure(sandbox: Sandbox, command: Sequence[str]) -> str | None:
-    try:
-        subprocess.run(
-            sandbox.python(*command), capture_output=True, text=True, timeout=TIME_LIMIT, check=True
-        )
-    except subprocess.TimeoutExpired:
-        return f"no end within {TIME_LIMIT:g} s"
-    except subprocess.CalledProcessError as error:
-        named = re.search(r"^(?:FAILED|ERROR) (.*)", error.stdout, re.MULTILINE)
-        return named[1] if named else (error.stdout + error.stderr).strip().rpartition("\n")[2]
-    return None
+    return (
+        (*PYTEST, "--require-programs", *rule.tests.split())
+        if rule.tests
+        else ("-c", _SIMULATE_SITES, str(sites))
+    )
 
 
 if __name__ == "__main__":

@@ -40,6 +40,7 @@ class CoverageMap:
         if len(self._probes) > MAX_PROBES // 2:  # the probes of deleted statements accumulate
             shutil.rmtree(_MAP)
             self._probes = {}
+        self._import_hits: int = _load("import_hits") or 0
         self._records: dict[str, _Record] = {}
         for file in test_files:
             record = _load(file)
@@ -60,9 +61,15 @@ class CoverageMap:
             mask = next((mask for oldest, mask in masks if oldest < record.probe_count), 0)
             yield from (result for result in record.results if result.hits & mask)
 
+    def runs_on_import(self, location: Location) -> bool:
+        """Return whether the statement runs before any test does, for example to compute a constant."""
+        return any(self._import_hits >> number & 1 for number in self._numbers.get(location, ()))
+
     def _record(self, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
         sandbox = Sandbox("instrumented", {**files, **self._instrumented(files)})
         with closing(ForkServer(sandbox, test_files)) as server:
+            self._import_hits |= server.import_hits
+            _save("import_hits", self._import_hits)
             for number, file in enumerate(test_files, start=1):
                 print(f"recording {number}/{len(test_files)}: {file}", file=sys.stderr)
                 tests = [Limited(test) for test in server.tests if test.startswith(f"{file}::")]

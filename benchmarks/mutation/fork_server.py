@@ -26,16 +26,14 @@ from _pytest.runner import runtestprotocol
 from _pytest.warnings import catch_warnings_for_item
 
 from benchmarks.mutation.probes import create_hits, take_hits
-from benchmarks.mutation.sandbox import ROOT, STATE, Sandbox, call_libc, mount
+from benchmarks.mutation.sandbox import PYTEST, ROOT, STATE, Sandbox, call_libc, mount
 from tests.support.isolation import enter_private_network
 
 MEMORY_LIMIT = 4 << 30
 """Limit on a process's data in bytes, because a mutant may allocate memory without end."""
+MAKE_TEST = (*PYTEST, "-m", "not (system or soak)")
 _CLONE_NEWNS, _CLONE_NEWPID = 0x20000, 0x20000000  # <linux/sched.h>
-_PYTEST = (
-    *("-m", "pytest", "-q", "--assert=plain", "--tb=line", "--basetemp=/tmp/pytest", "--isolate"),
-    *("-m", "not (system or soak)", "-p", "benchmarks.mutation.fork_server"),
-)
+_PLUGIN = ("--basetemp=/tmp/pytest", "-p", "benchmarks.mutation.fork_server")
 
 
 class Outcome(Enum):
@@ -83,13 +81,14 @@ class ForkServer:
     def __init__(self, sandbox: Sandbox, files: Iterable[str]) -> None:
         self._connection, theirs = Pipe()
         log = STATE / "pytest.log"
-        command = sandbox.python(*_PYTEST, f"--connection={theirs.fileno()}", *files)
+        command = sandbox.python(*MAKE_TEST, *_PLUGIN, f"--connection={theirs.fileno()}", *files)
         with theirs, log.open("w") as output:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, pass_fds=[theirs.fileno()]
             )
         try:
             self.tests: list[str] = self._connection.recv()
+            self.import_hits: int = self._connection.recv()  # the probes that ran during the collection
         except EOFError:
             self._process.wait()
             sys.exit(f"cannot collect the tests in a sandbox:\n{log.read_text()}")
@@ -133,6 +132,7 @@ def pytest_runtestloop(session: pytest.Session) -> None:
     _warm_up_hypothesis()
     runner = _Runner(session)
     client.send([item.nodeid for item in session.items])
+    client.send(take_hits())
     while True:
         client.send(runner.run(client.recv()))
 

@@ -7,6 +7,7 @@ working tree, so a subprocess imports the copy however it was started.
 
 import ctypes
 import os
+import re
 import struct
 import subprocess
 import sys
@@ -17,6 +18,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 STATE = ROOT / "build/mutants"
 """Holds the copies and the coverage map between runs."""
+PYTEST = ("-m", "pytest", "-qx", "--tb=line", "--assert=plain", "-rfE", "--isolate")
+TIME_LIMIT = 900.0
+"""Seconds for one command. Simulated sites that do not converge run until their timeout, which is slow."""
 
 _INSTALLED = (".venv", ".peers")
 _PRIVATE = ("/tmp", "/var/tmp", "/run", "/dev/shm")
@@ -67,6 +71,19 @@ class Sandbox:
         unshare = ["unshare", *user, "--mount", "--net", "--pid", "--mount-proc", "--kill-child"]
         ends_with_caller = ["setpriv", "--pdeathsig", "KILL"]
         return [*ends_with_caller, *unshare, sys.executable, __file__, str(self._folder), *arguments]
+
+    def first_failure(self, *arguments: str) -> str | None:
+        """Run Python with `arguments`. Return None if it succeeds, and otherwise what has failed."""
+        command = self.python(*arguments)
+        try:
+            subprocess.run(command, capture_output=True, text=True, timeout=TIME_LIMIT, check=True)
+        except subprocess.TimeoutExpired:
+            return f"no end within {TIME_LIMIT:g} s"
+        except subprocess.CalledProcessError as error:
+            named = re.search(r"^(?:FAILED|ERROR) (.*)", error.stdout, re.MULTILINE)
+            last_line = (error.stdout + error.stderr).strip().rpartition("\n")[2]
+            return named[1] if named else f"exit code {error.returncode}: {last_line}"
+        return None
 
 
 def call_libc(function: str, *arguments: object) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from pathlib import PurePath
 
-from benchmarks.mutation.fork_server import ForkServer, Limited, Outcome, Request, Result
+from benchmarks.mutation.fork_server import MAKE_TEST, ForkServer, Limited, Outcome, Request, Result
 from benchmarks.mutation.mutants import Mutant
 from benchmarks.mutation.sandbox import Sandbox
 
@@ -15,6 +15,7 @@ NEARNESS_FACTOR = 8
 SLOWDOWN_LIMIT = 5
 """A test is stopped when it takes this many times its recorded time, plus the margin below."""
 MARGIN, CPU_MARGIN = 20.0, 0.5
+MAX_REIMPORTED_FILES = 2
 
 
 def file_of(result: Result) -> str:
@@ -65,6 +66,17 @@ class Trials:
             print(f"ignoring a test that is broken or unstable: {last.test}", file=sys.stderr)
             self._usable.remove(last.test)
         return None
+
+    def find_killer_on_import(self, mutant: Mutant, tests: Iterable[Result]) -> Result | None:
+        """Run the first files of `tests` in a new process, because the server has imported the original."""
+        files = list(dict.fromkeys(map(file_of, tests)))[:MAX_REIMPORTED_FILES]
+        if not files:
+            return None
+        with self._sandbox.changed(mutant.module, mutant.mutated_source()):
+            failure = self._sandbox.first_failure(*MAKE_TEST, *files)
+        if failure is None or self._sandbox.first_failure(*MAKE_TEST, *files):
+            return None
+        return Result(failure, Outcome.FAILED)
 
     def _is_caused_by(self, mutant: Mutant, failed: Limited, outcome: Outcome) -> bool:
         """Return whether the test passes without the mutant. A failure on real time must also recur."""

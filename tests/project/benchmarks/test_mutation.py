@@ -29,18 +29,26 @@ def empty(items):
 def clean(path, is_ours):
     if is_ours:
         path.unlink()
+
+def default():
+    return True
+
+DEFAULT = default()
 """
 TESTS = """\
 import pathlib, subprocess, sys
-from lb.tiny import clean, empty, reset
+from lb.tiny import DEFAULT, clean, empty, reset
+
+def test_constant():
+    assert DEFAULT
 
 def test_reset():
     reset(state := {{}})
     assert "tested" in state
 
-def test_always_fails():
+def test_that_fails_without_a_mutant():
     reset({{}})
-    assert False
+    assert "benchmarks.mutation.fork_server" not in sys.modules
 
 def test_subprocess():
     assert subprocess.check_output([sys.executable, "-ES", "-c", "import lb.tiny; lb.tiny.greet()"])
@@ -87,7 +95,7 @@ def lines_of(verdict, ended):
 @pytest.mark.skipif(ROOT.is_relative_to("/tmp"), reason="the tiny project's sandbox would hide this Python")
 def test_only_untested_lines_survive_and_no_mutant_reaches_outside(project):
     ended = mutate(project, "lb")
-    assert lines_of("killed", ended) == [2, 6, 10, 13], ended.stderr
+    assert lines_of("killed", ended) == [2, 6, 10, 13, 17], ended.stderr
     assert lines_of("SURVIVED", ended) == [3, 13, 14]
     assert ended.returncode == 1
     assert (project / "../outside").exists()
