@@ -1,10 +1,12 @@
 # Three images, one per target; build them from the root of the repository:
 #   docker build -f images/Dockerfile --target web -t gossip-web .     (or haproxy, or agent)
 # BuildKit is not required. There are few steps, because without BuildKit each one takes seconds.
-ARG BASE=debian:bookworm-slim
+#
+# /opt/gossip comes from Debian 12, and the HAProxy image from Debian 13. BASE replaces both.
+ARG BASE
 ARG PYTHON_BASE=python:3.11-slim-bookworm
 
-FROM ${BASE} AS tools
+FROM ${BASE:-debian:bookworm-slim} AS tools
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates gcc libc6-dev patchelf python3 python3-pip
 
 # /opt/gossip needs nothing from the image that contains it. It comes from two stages, so that a change of
@@ -42,21 +44,34 @@ ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PORT=8000 \
     GOSSIP_TAGS=role=backend,port=8000 GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
 # One check watches a healthy container for five minutes. README.md explains these times.
-HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
-ENTRYPOINT ["init"]
+HEALTHCHECK --interval=2s --timeout=310s --start-period=60s --retries=3 CMD ["healthcheck", "--watch"]
+ENTRYPOINT ["gossip", "run", "--"]
 CMD ["python3", "/srv/app/app.py"]
 
-# HAProxy with gossip-lb, under s6. Both use Debian's libraries, so gossip-lb runs on Debian's Python.
-FROM ${BASE} AS haproxy
+FROM ${BASE:-debian:trixie-slim} AS haproxy-packages
 RUN apt-get update && apt-get install -y --no-install-recommends haproxy python3 s6 \
  && rm -rf /var/lib/apt/lists/* && chmod 1777 /run && install -d -o 1000 -g 1000 /run/haproxy
-COPY --from=runtime /opt/gossip/lib /opt/gossip/lib
-COPY images/haproxy /opt/gossip
+
+# Compiled libraries and bytecode fit only one version of Python, so the HAProxy image needs its own.
+FROM haproxy-packages AS haproxy-libraries
+RUN apt-get update && apt-get install -y --no-install-recommends binutils ca-certificates python3-pip
+COPY images/runtime images/requirements.lock deploy/package/bytecode.py deploy/package/pruning.py /tmp/build/
+RUN python3 -X no_debug_ranges /tmp/build/build.py --only-libraries
+
+FROM haproxy-libraries AS haproxy-sources
+RUN rm -r /opt/gossip
 COPY --from=sources /opt/gossip /opt/gossip
-ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 \
+RUN find /opt/gossip -name '*.pyc' -delete && python3 -X no_debug_ranges /tmp/build/bytecode.py --unchecked /opt/gossip/lib
+
+# HAProxy with gossip-lb, under s6. Both use Debian's libraries, so gossip-lb runs on Debian's Python.
+FROM haproxy-packages AS haproxy
+COPY --from=haproxy-libraries /opt/gossip /opt/gossip
+COPY images/haproxy /opt/gossip
+COPY --from=haproxy-sources /opt/gossip /opt/gossip
+ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 TMPDIR=/run \
     GOSSIP_LB_CONFIG_PATH=/run/haproxy/haproxy.cfg GOSSIP_LB_LISTEN=:8080 GOSSIP_LB_MIN_RELOAD_INTERVAL=1s \
     GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
-HEALTHCHECK --interval=2s --timeout=310s --start-period=10s --retries=3 CMD ["healthcheck", "--watch"]
+HEALTHCHECK --interval=2s --timeout=310s --start-period=60s --retries=3 CMD ["healthcheck", "--watch"]
 ENTRYPOINT ["init"]
 CMD ["haproxy", "-W", "-db", "-S", "/run/haproxy/master.sock,mode,600", "-f", "/run/haproxy/haproxy.cfg"]

@@ -5,8 +5,10 @@
     runtime/    Debian's Python, its standard library, and the shared libraries that all of these load
     licences/   the versions and licences of the Debian packages in bin/ and runtime/
 
-The interpreter names the bundled dynamic loader and library directory, so it loads nothing from the image.
-Its RPATH, unlike a RUNPATH, also applies to extension modules and to `dlopen`.
+The interpreter names the bundled dynamic loader and library directory, so it loads only NSS modules from the
+image. Its RPATH, unlike a RUNPATH, also applies to extension modules and to `dlopen`.
+
+With ``--only-libraries``, the script builds lib/ for an image that has its own Python.
 """
 
 import re
@@ -28,6 +30,7 @@ INTERPRETER = RUNTIME / "gossip-runtime"
 """The name has no "python", so that an application's ``pkill python`` does not find the agent."""
 SYSTEM_INTERPRETER = Path(sys.executable).resolve()
 SYSTEM_STANDARD_LIBRARY = Path(sysconfig.get_path("stdlib"))
+IGNORE_UNUSED = shutil.ignore_patterns(*UNUSED, *UNUSED_IN_CONTAINERS)
 OTHER_PROGRAMS = ("gossip-lb", "init", "healthcheck")
 LICENCE_TEXTS = ("Apache-2.0", "GPL-2", "GPL-3", "LGPL-2.1")
 """The texts in /usr/share/common-licenses to which the packages' copyright files refer."""
@@ -35,6 +38,14 @@ LICENCE_TEXTS = ("Apache-2.0", "GPL-2", "GPL-3", "LGPL-2.1")
 
 def main() -> None:
     """Build the directory from scratch."""
+    install_libraries()
+    if "--only-libraries" not in sys.argv:
+        install_runtime()
+    run("chmod", "-R", "u=rwX,go=rX", PREFIX)
+
+
+def install_runtime() -> None:
+    """Install everything that makes the directory independent of the image."""
     install_python()
     system_libraries = install_shared_libraries()
     install_launcher()
@@ -42,7 +53,6 @@ def main() -> None:
     # Released setups overwrite timeout-kill, or mount a file over it in a read-only volume.
     (PREFIX / "s6/app").mkdir(parents=True)
     (PREFIX / "s6/app/timeout-kill").write_text("1400\n")
-    run("chmod", "-R", "u=rwX,go=rX", PREFIX)
 
 
 def run(*command: str | Path, directory: str | None = None) -> str:
@@ -50,17 +60,21 @@ def run(*command: str | Path, directory: str | None = None) -> str:
     return subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True, check=True).stdout  # noqa: S603
 
 
-def install_python() -> None:
-    """Install the interpreter, and the modules as bytecode without their sources."""
-    unused = shutil.ignore_patterns(*UNUSED, *UNUSED_IN_CONTAINERS)
-    shutil.copytree(SYSTEM_STANDARD_LIBRARY, STANDARD_LIBRARY, ignore=unused)
+def install_libraries() -> None:
+    """Install the Python libraries as bytecode without sources."""
     with TemporaryDirectory() as downloaded:
         options = ("--no-cache-dir", "--no-compile", "--only-binary=:all:", "--require-hashes")
         locked = HERE / "requirements.lock"
         run(sys.executable, "-m", "pip", "install", *options, "--target", downloaded, "-r", locked)
-        shutil.copytree(downloaded, LIBRARIES, ignore=unused)
-    bytecode.compile_directory(PREFIX, bytecode.replace_with_bytecode)
+        shutil.copytree(downloaded, LIBRARIES, ignore=IGNORE_UNUSED)
+    bytecode.compile_directory(LIBRARIES, bytecode.replace_with_bytecode)
     run("strip", "--strip-unneeded", *LIBRARIES.rglob("*.so"))
+
+
+def install_python() -> None:
+    """Install the interpreter, and its standard library as bytecode without sources."""
+    shutil.copytree(SYSTEM_STANDARD_LIBRARY, STANDARD_LIBRARY, ignore=IGNORE_UNUSED)
+    bytecode.compile_directory(STANDARD_LIBRARY, bytecode.replace_with_bytecode)
     shutil.copy(SYSTEM_INTERPRETER, INTERPRETER)
     # This file replaces Python's search for its modules.
     search_path = (STANDARD_LIBRARY, STANDARD_LIBRARY / "lib-dynload", LIBRARIES)

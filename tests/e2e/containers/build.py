@@ -23,6 +23,7 @@ def build_site() -> Images:
     """Build the images that a site of containers needs."""
     images = Images(PREFIX)
     images.bootstrap()
+    images.bootstrap("trixie")
     images.build("web")
     images.build("haproxy")
     return images
@@ -37,8 +38,6 @@ def build_agent(images: Images) -> str:
 @cache
 def build_application(images: Images, name: str) -> str:
     """Build an imitation of an official image, without the agent, and return its name."""
-    if name == "python":
-        images.bootstrap("trixie")
     target = MUSL_TARGETS.get(name, "")
     file = f"{APPLICATIONS}/{'musl' if target else name}.Dockerfile"
     return images.build(target, tag=f"{images.prefix}-plain-{name}", file=file, context=APPLICATIONS)

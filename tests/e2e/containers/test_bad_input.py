@@ -36,7 +36,11 @@ def test_misconfigured_container_exits_with_one_clear_line(
     starter: Callable[[str], Standalone], target: str, variables: dict[str, str], code: int, line: str
 ) -> None:
     options = [part for key, value in variables.items() for part in ("-e", f"{key}={value}")]
-    with starter(target).start(options=options) as container:
+    command: tuple[str, ...] = ()
+    if target == "web":
+        options.append("--entrypoint=init")
+        command = ("python3", "/srv/app/app.py")
+    with starter(target).start(*command, options=options) as container:
         eventually(lambda: not container.is_running, 60, "the container ends")
         assert container.exit_code == code
         assert line in container.logs

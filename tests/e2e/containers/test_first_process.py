@@ -1,4 +1,4 @@
-"""How a container's init process reacts to signals and to the death of its application.
+"""How the entrypoint `init` reacts to signals and to the death of its application.
 
 These tests wait for conditions and measure no times, so they can run in parallel with other tests.
 """
@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, Standalone, docker
+from tests.e2e.containers.build import build_dockerfile
+from tests.e2e.containers.engine import ROOT, Images, Standalone, docker
 from tests.e2e.containers.supervision_harness import is_ready, requests_at_servers
 from tests.support.waiting import eventually
 
@@ -22,6 +23,13 @@ connection.request("GET", "/?delay=" + sys.argv[2])
 print(connection.getresponse().status)"""
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def standalone(images: Images, standalone_network: str) -> Standalone:
+    """A launcher for containers of the example application under `init`."""
+    text = f'FROM {images.prefix}-web\nENTRYPOINT ["init"]\nCMD ["python3", "/srv/app/app.py"]'
+    return Standalone(standalone_network, build_dockerfile(images, "web-init", text), standalone_network)
 
 
 def test_crash_looping_application_stops_the_container_with_its_exit_code(standalone: Standalone) -> None:

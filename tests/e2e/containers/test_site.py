@@ -83,7 +83,7 @@ def test_stopped_container_leaves_and_no_request_fails(site: ComposeSite) -> Non
         time.sleep(0.5)
     assert leaver.exit_code == 0
     assert tally.failed == 0, tally.failures
-    steps = ("the agent leaves", "leaving gracefully", "member left", "the application finishes", '"stopped"')
+    steps = ("leaving gracefully", "member left")
     found = [leaver.logs.find(step) for step in steps]
     assert -1 not in found
     assert found == sorted(found)

@@ -1,10 +1,10 @@
-"""When a service inside a container dies, the container restarts it. Tests the effect on the site."""
+"""When a service inside a container dies, it is restarted. Tests the effect on the site."""
 
 import time
 
 import pytest
 
-from tests.e2e.containers.engine import ComposeSite, Container
+from tests.e2e.containers.engine import ComposeSite, Container, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.supervision_harness import is_ready, kill, pid
@@ -41,13 +41,12 @@ def test_killed_agent_is_back_before_a_member_sees_it_failed(site: ComposeSite) 
 
 def test_killed_application_is_out_of_rotation_until_it_serves_again(site: ComposeSite) -> None:
     web = site.containers("web")[0]
-    before = pid(web, "app")
+    restarts = web.inspect()["RestartCount"]
     with requests(site.address(), 50.0) as tally:
-        kill(web, "app")
-        eventually(lambda: is_ready(web) and pid(web, "app") != before, what="the application is back")
+        docker("exec", "-d", web.id, "sh", "-c", f"kill -9 {pid(web, 'app')}")  # ends with the container
+        eventually(lambda: web.inspect()["RestartCount"] > restarts, what="Docker restarts the container")
         eventually(lambda: is_served_by(site, names(site)), what="both serve again")
     assert tally.failed == 0, tally.failures
-    assert "the application exited: restarting it" in web.logs
 
 
 def test_killed_haproxy_comes_back_with_its_servers(site: ComposeSite) -> None:
