@@ -23,7 +23,6 @@ services:
     volumes: ["haproxy:/run/haproxy"] # with its last configuration it serves at once after a restart
     secrets: [gossip_key]
     environment:
-      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
       GOSSIP_HTTP: 0.0.0.0:7374
       GOSSIP_HTTP_AUTH: &password gossip:gossip # public, like the key
       GOSSIP_LB_STATS_BIND: "*:8404"
@@ -34,7 +33,6 @@ services:
     build: {context: ., dockerfile: images/Dockerfile, target: web, network: "${BUILD_NETWORK:-default}"}
     image: ${IMAGE_PREFIX:-gossip}-web
     secrets: [gossip_key]
-    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 
 volumes:
   haproxy:

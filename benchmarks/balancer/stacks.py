@@ -45,7 +45,7 @@ class Stack:
 
 
 def _start_gossip(site: Site) -> RunningStack:
-    """Start the containers of compose.labels.yaml, with encryption and the images' own health checks."""
+    """Start the containers of deploy/compose/labels.yaml, with encryption and the images' health checks."""
     member = ("--network-alias=gossip", "-v", f"{Images.key}:/key:ro", "-e", "GOSSIP_ENCRYPT_FILE=/key")
     volumes = repeated("-v", ["/run/haproxy", f"{SETTINGS}:/etc/gossip/lb.toml:ro"])
     proxy = site.run(images().haproxy, [*member, *volumes])

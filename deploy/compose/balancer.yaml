@@ -1,21 +1,23 @@
-# The load balancer for a multi-host setup, on port 8080. Requests go to the service `web` unless ROUTES is
-# set:
-#   ROUTES='*=web,shop.example.com=shop' docker compose -f balancer.yaml up -d
+# The load balancer for hosts with host.yaml. It reads lb/lb.toml and the certificates in lb/, if they exist.
+#   HTTP_PORT=80 docker compose -f balancer.yaml up -d
 services:
   haproxy:
     image: ${IMAGE_PREFIX:-gossip}-haproxy
     network_mode: host # agents on other hosts reach it at port 7946, by TCP and UDP
+    # Ports below 1024 of the host need a capability that Docker gives only to root. setpriv hands it to user 1000.
+    user: root
+    entrypoint: setpriv --reuid 1000 --regid 1000 --clear-groups --inh-caps +net_bind_service --ambient-caps +net_bind_service init
+    command: haproxy -W -db -S /run/haproxy/master.sock,mode,600 -f /run/haproxy/haproxy.cfg
     restart: unless-stopped
     read_only: true
     tmpfs: [/run]
-    volumes: ["haproxy:/run/haproxy"]
+    volumes: ["./lb:/etc/gossip:ro", "haproxy:/run/haproxy"]
     secrets: [gossip_key]
     environment:
-      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_RETRY_JOIN: ${SEED:-}
-      GOSSIP_LB_LISTEN: ${ADDRESS:-}:8080
-      GOSSIP_LB_ROUTES: ${ROUTES:-}
+      GOSSIP_LB_LISTEN: ${ADDRESS:-}:${HTTP_PORT:-8080}
+      GOSSIP_LB_ROUTES: ${ROUTES:-} # such as "*=web,shop.example.com=shop"
       GOSSIP_LB_HEALTH_CHECK: ${HEALTH_CHECK:-} # such as "GET /health"; otherwise an open port is enough
 
 volumes:

@@ -1,55 +1,59 @@
-# docker swarm init; head -c 32 /dev/urandom | base64 | docker secret create gossip_key -
-# docker node update --label-add balancer=true NODE     port 8080 answers on nodes with this label only
-# docker stack deploy -c deploy/swarm/stack.yaml site
-# The images must be in a registry that every node can reach, or present on every node.
+# Your application behind two or more load balancers. docs/howto/swarm.md sets up the swarm for this file.
+#   WEB_IMAGE=shop:1 SERVICES=web=8000 docker stack deploy -c stack.yaml site
 version: "3.8"
 
-x-agent: &agent
-  read_only: true
-  cap_drop: [ALL]
-  stop_grace_period: 15s
-  volumes: [&run {type: tmpfs, target: /run}]
-  secrets: [{source: gossip_key, uid: "1000", gid: "1000", mode: 0400}]
-  environment:
-    GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
-  # The images use the DNS name `gossip` as their seed. That name exists only in this network. An agent
-  # advertises the address from which it reaches its seeds, so it chooses this network even if its service has
-  # others.
-  networks: {gossip: {aliases: [gossip]}}
+x-member: &member
+  networks: {gossip: {aliases: [gossip]}} # agents join through this name
+  stop_grace_period: 30s # up to 7.5 s of drain, then your shutdown
 
 services:
   web:
-    <<: *agent
+    <<: *member
     image: ${WEB_IMAGE:-gossip-web}
+    secrets: [gossip_key] # readable by every user in the container; set uid and mode as below to prevent that
+    environment:
+      GOSSIP_SERVICES: ${SERVICES:-web=8000}
+    # A new task has three tries to get into rotation, 90 s in all. After one success, only its port is checked.
+    healthcheck:
+      test: [CMD, /opt/gossip/bin/gossip, ready, --remember, --wait, 20s, --soak, 10s]
+      interval: 10s
+      retries: 3
+      start_period: 1s # a rejected release would keep running during a longer period
+      timeout: 2m # more than --wait, --soak and the 60 s by which a soak may be extended
     deploy:
-      replicas: 5
+      replicas: ${REPLICAS:-3}
       endpoint_mode: dnsrr # names resolve to all tasks, not to a virtual address
-      update_config: {order: start-first, parallelism: 1, delay: 5s, failure_action: rollback}
+      update_config: {order: start-first, failure_action: rollback}
+      rollback_config: {order: start-first}
       restart_policy: {delay: 1s}
 
   haproxy:
-    <<: *agent
+    <<: *member
     image: ${HAPROXY_IMAGE:-gossip-haproxy}
-    volumes: [*run, "haproxy:/run/haproxy"]
+    secrets: [{source: gossip_key, uid: "1000", mode: 0400}]
+    read_only: true
+    cap_drop: [ALL]
+    volumes:
+      - {type: tmpfs, target: /run}
+      - haproxy:/run/haproxy
+      - ${LB_DIRECTORY:-no-settings}:/etc/gossip:ro # lb.toml and the certificates, on each load balancer's host
     ports:
-      - {target: 8080, published: 8080, mode: host}
+      - {target: 8080, published: "${HTTP_PORT:-8080}", mode: host}
+      - {target: 8443, published: "${HTTPS_PORT:-8443}", mode: host}
+    # This check must not wait for other members. Only healthy tasks are in DNS, so nobody could join first.
+    healthcheck: {test: [CMD, healthcheck, --remember], interval: 5s, timeout: 10s}
     deploy:
       mode: global
       endpoint_mode: dnsrr
       placement: {constraints: [node.labels.balancer == true]}
-      # A node's port is closed while its load balancer is replaced. Put two such nodes behind your DNS name
-      # or address.
-      update_config: {order: stop-first, parallelism: 1, delay: 10s}
+      # A host's ports are closed while its load balancer is replaced.
+      update_config: {order: stop-first, delay: 10s, failure_action: rollback}
       restart_policy: {delay: 1s}
 
 networks:
   gossip:
     driver: overlay
-    # Allow ESP (IP protocol 50) between the nodes. Otherwise, members on other nodes never appear.
-    driver_opts: {encrypted: "true"}
+    driver_opts: {encrypted: "true"} # needs ESP (IP protocol 50) between the hosts
 
-volumes:
-  haproxy:
-
-secrets:
-  gossip_key: {external: true}
+volumes: {haproxy: , no-settings: }
+secrets: {gossip_key: {external: true}}

@@ -1,128 +1,129 @@
-"""Turns the Docker daemon into a single-node swarm for the duration of a test."""
+"""The site of docs/howto/swarm.md on three Docker hosts, set up with that page's commands."""
 
 import json
-import tempfile
+import re
+import shutil
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
-import yaml
-
-from tests.e2e.containers.engine import ROOT, Container, EngineError, Images, docker, internal_network, run
+from tests.e2e.containers.build import build_agent
+from tests.e2e.containers.engine import BASES, ROOT, Images
+from tests.e2e.containers.rig import DockerHost, Rig, docker_hosts
+from tests.e2e.https.manual import blocks
+from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import eventually
 
-STACK = ROOT / "deploy" / "swarm" / "stack.yaml"
-GATEWAYS = "docker_gwbridge"
-"""A network that Docker creates for a swarm and does not remove afterwards."""
+PAGE, COMPOSE_PAGE = "howto/swarm.md", "howto/compose.md"
+APPLICATION = Path(__file__).with_name("shop")
+RATE = 10
+"""GETs per second, and also POSTs per second. A POST takes 0.3 s."""
+TIMEOUT = 400
+"""Seconds for one change of the swarm."""
 
 
-def state() -> str:
-    """Return the daemon's swarm state, which is "inactive" outside a swarm."""
-    return docker("info", "-f", "{{.Swarm.LocalNodeState}}")
+def wait_until(condition, what) -> float:
+    """Poll slowly, because each Docker command takes CPU time from the hosts."""
+    return eventually(condition, TIMEOUT, what, interval=2)
 
 
-@contextmanager
-def swarm(name: str) -> Iterator[str]:
-    """Create a swarm and yield its address. It listens in a new network, where this machine has no agent."""
-    had_gateways = has_gateways()
-    with internal_network(name):
-        address = json.loads(docker("network", "inspect", name))[0]["IPAM"]["Config"][0]["Gateway"]
-        docker("swarm", "init", "--advertise-addr", address, "--listen-addr", f"{address}:2377")
-        try:
-            # The stack does not need this network, and it would prevent the removal of the gateway network.
-            eventually(
-                lambda: run(["sh", "-c", "echo y | docker network rm ingress"]), what="there is no ingress"
-            )
-            yield address
-        finally:
-            docker("swarm", "leave", "--force")
-            if not had_gateways:
-                eventually(remove_gateway_network, what="the swarm's gateway network is gone")
+class SwarmSite:
+    """The stack `site`. Commands are typed in ``~/site`` on the first host."""
 
+    def __init__(self, rig: Rig, home: Path, docker_config: str) -> None:
+        self.rig, self.home, self._docker_config = rig, home, docker_config
+        self.balancers = rig.hosts[:2]
+        self.docker = rig.hosts[0].docker
 
-def has_gateways() -> bool:
-    """Return whether the gateway network between the swarm's tasks and this machine exists."""
-    return GATEWAYS in docker("network", "ls", "--format", "{{.Name}}").split()
+    def type(self, commands: str) -> str:
+        return self.rig.type(self.rig.hosts[0], commands, self.home / "site", self._docker_config)
 
+    def append(self, path: str, text: str) -> None:
+        with (self.home / path).open("a") as file:
+            file.write(text)
 
-def remove_gateway_network() -> bool:
-    """Remove the gateway network if it still exists, and return whether it is gone."""
-    with suppress(EngineError):
-        docker("network", "rm", GATEWAYS)
-    return not has_gateways()
+    def prepare(self) -> None:
+        """Create the image and the files that a reader of the Compose page has."""
+        shutil.copytree(APPLICATION, self.home / "shop")
+        (self.home / "site").mkdir()
+        copy_files, dockerfile, build = blocks(COMPOSE_PAGE, "Build the images")
+        self.type(copy_files.replace("images/build", f"cd {ROOT}"))
+        self.append("shop/Dockerfile", dockerfile)
+        self.type(build)
+        self.type(*blocks(COMPOSE_PAGE, "Make a key"))
+        compose_file, settings, _ = blocks(COMPOSE_PAGE, "Start the site")
+        self.append("site/compose.yaml", compose_file)
+        self.append("site/lb/lb.toml", settings)
+        self.append("site/.env", "RELEASE=1\n")
 
+    def start(self) -> None:
+        """Create the swarm, and start the stack."""
+        self.type("sed -i /encrypted/d stack.yaml")  # not every kernel has ESP
+        self.type(*blocks(PAGE, "Create the swarm"))
+        variables, deploy, check = blocks(PAGE, "Start the stack")
+        self.append("site/stack.env", variables)
+        self.type(deploy)
+        self.wait_for_rotation()
+        assert self.type(check).count('{"host"') == len(self.balancers)
 
-def image_id(name: str) -> str:
-    """Return Docker's ID for an image."""
-    return docker("image", "inspect", "-f", "{{.Id}}", name)
+    def scale(self, replicas: int) -> None:
+        _, deploy, _ = blocks(PAGE, "Start the stack")
+        self.type(f"sed -i s/^REPLICAS=.*/REPLICAS={replicas}/ stack.env\n{deploy.splitlines()[-1]}")
+        self.wait_for_rotation(replicas)
 
+    def containers(self, service: str, *filters: str) -> dict[str, DockerHost]:
+        """Return the hosts of a service's running containers, by ID, which is also the member's name."""
+        options = [f"--filter={each}" for each in (f"name={service}", *filters)]
+        hosts = [host for host in self.rig.hosts if host.is_on]
+        return {name: host for host in hosts for name in host.docker("ps", "-q", *options).split()}
 
-class Stack:
-    """The stack from deploy/swarm, on an internal network and without published ports."""
-
-    def __init__(self, name: str, images: Images, web: int) -> None:
-        self.name = name
-        self.network = f"{name}_gossip"
-        self.nodes = self.manager = ""  # the nodes' network, and the first node's address in it
-        self._images = images
-        self._file = self._adapted(web)
-
-    def _adapted(self, web: int) -> dict[str, Any]:
-        file = yaml.safe_load(STACK.read_text())
-        del file["services"]["haproxy"]["ports"]
-        file["services"]["web"]["deploy"]["replicas"] = web
-        # Between two nodes, encryption needs ESP, which not every kernel has.
-        file["networks"]["gossip"] = {"driver": "overlay", "internal": True, "attachable": True}
-        # Attach the web servers to a second network without a load balancer. Its interface may be listed
-        # first.
-        file["networks"]["another"] = {"driver": "overlay", "internal": True}
-        file["services"]["web"]["networks"] = {**file["services"]["web"]["networks"], "another": None}
-        return file
-
-    def deploy(self) -> None:
-        """Deploy the stack as its header comment says. Image IDs avoid a registry lookup."""
-        images = {
-            f"{service.upper()}_IMAGE": image_id(f"{self._images.prefix}-{service}")
-            for service in ("web", "haproxy")
-        }
-        with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
-            yaml.safe_dump(self._file, file)
-            file.flush()
-            command = ("docker", "stack", "deploy", "--resolve-image", "never", "-c", file.name, self.name)
-            run(command, env=images)
-
-    def containers(self, service: str) -> list[Container]:
-        """Return the running containers of a service."""
-        label = f"label=com.docker.swarm.service.name={self.name}_{service}"
-        return [Container(identity) for identity in docker("ps", "-q", "--filter", label).split()]
-
-    def remove(self) -> None:
-        """Remove the stack and wait until its containers are gone."""
-        eventually(self._is_taken_down, what="the stack is gone")
-        eventually(
-            lambda: not self.containers("web") + self.containers("haproxy"), what="its containers are gone"
+    def wait_for_tasks(self, service: str, count: int) -> None:
+        """Wait until the service has exactly `count` containers, and all are healthy."""
+        wait_until(
+            lambda: len(self.containers(service, "health=healthy")) == count == len(self.containers(service)),
+            lambda: self.docker("service", "ps", "--no-trunc", service),
         )
-        volume = f"{self.name}_haproxy"
-        eventually(lambda: docker("volume", "rm", "-f", volume), what="its volume is gone")
 
-    def _is_taken_down(self) -> bool:
-        """Try to remove the stack. Docker refuses while a stopping task still uses a network."""
-        docker("stack", "rm", self.name)
+    def wait_for_rotation(self, replicas: int = 3) -> None:
+        """Wait until all tasks are healthy, and each load balancer sends requests to every web task."""
+        self.wait_for_tasks("site_haproxy", len(self.balancers))
+        self.wait_for_tasks("site_web", replicas)
+        wait_until(lambda: self.is_served_by(set(self.containers("site_web"))), "all web tasks serve")
+
+    def is_served_by(self, names: set[str], port: int = 80) -> bool:
+        for host in self.balancers:
+            responses = self.type(f"curl -fs -m 5 'http://{host.address}:{port}/?[1-{4 * len(names)}]'")
+            if set(re.findall(r'"host": "(\w+)"', responses)) != names:
+                return False
         return True
 
+    def wait_for_update(self, service: str) -> str:
+        """Wait until an update or its rollback has ended, and return its state."""
+
+        def state() -> str:
+            (facts,) = json.loads(self.docker("service", "inspect", service))
+            return facts.get("UpdateStatus", {}).get("State", "")
+
+        wait_until(lambda: state().endswith(("completed", "paused")), state)
+        return state()
+
+    @contextmanager
+    def load(self, port: int = 80, only: DockerHost | None = None) -> Iterator[Load]:
+        """Send GETs and POSTs to both load balancers, from before the block until after it."""
+        addresses = [host.address for host in ([only] if only else self.balancers)]
+        traffic = [Traffic(method, RATE, Http(method, port=port)) for method in ("GET", "POST")]
+        with self.rig.on_switch(), Load(addresses, traffic) as load:
+            load.wait_for(2 * RATE)
+            yield load
+            load.wait_for(2 * RATE)
+
 
 @contextmanager
-def stack(name: str, images: Images, key: Path, *, web: int) -> Iterator[Stack]:
-    """Deploy the stack from deploy/swarm into a new swarm."""
-    nodes = f"{name}-nodes"
-    with swarm(nodes) as manager:
-        docker("secret", "create", "gossip_key", str(key))
-        docker("node", "update", "--label-add", "balancer=true", docker("node", "ls", "-q"))
-        made = Stack(name, images, web)
-        made.nodes, made.manager = nodes, manager
-        try:
-            made.deploy()
-            yield made
-        finally:
-            made.remove()
+def prepared_site(images: Images, home: Path, docker_config: str) -> Iterator[SwarmSite]:
+    """Boot three hosts. The first has the images and the files of the Compose page."""
+    wanted = (BASES[1], build_agent(images), f"{images.prefix}-haproxy")
+    with docker_hosts(1, 2, 3) as rig:
+        rig.hosts[0].load(*wanted, prefix=images.prefix)
+        site = SwarmSite(rig, home, docker_config)
+        site.prepare()
+        yield site

@@ -7,7 +7,6 @@ import json
 import logging
 import shutil
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -20,7 +19,7 @@ from tests.e2e.containers.build import build_host
 from tests.e2e.containers.engine import ROOT, ComposeSite, Images, compose_command, docker, run
 from tests.e2e.containers.hosts import Host, Hosts, hosts, play
 from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.second_engine import second_engine, unavailable_reason
+from tests.e2e.containers.rig import NEEDS_RIG, docker_host_in
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -309,30 +308,22 @@ def test_drain_unit_protects_a_reboot(servers: list[Host], balancer: Host, load:
         wait_for_rotation(balancer)
 
 
+@NEEDS_RIG
 def test_compose_replaces_a_container_without_failed_requests(
     datacentre: Hosts, balancer: Host, load: Load, images: Images, tmp_path: Path
 ) -> None:
-    if reason := unavailable_reason():
-        pytest.skip(reason)
     shutil.copy(ROOT / "deploy/compose/host.yaml", tmp_path)
     shutil.copy(images.key, tmp_path / "gossip.key")
     (tmp_path / "blog.yaml").write_text(COMPOSE_BLOG.format(image=f"{images.prefix}-web"))
     files = ("-f", str(tmp_path / "host.yaml"), "-f", str(tmp_path / "blog.yaml"))
     compose = (*compose_command(), "-p", "site", *files)
-    with (
-        tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder,
-        second_engine(datacentre.network, Path(folder), publishes=True) as engine,
-    ):
-        for target in ("agent", "web"):
-            engine.load(f"{images.prefix}-{target}")
+    with docker_host_in(datacentre.network) as engine:
+        engine.load(f"{images.prefix}-agent", f"{images.prefix}-web")
         env = {"IMAGE_PREFIX": images.prefix, "SEED": balancer.address, "NODE": "host-4", "WEB_PORT": "8000"}
-        env |= {"ENGINE_SOCKET": engine.socket, "DOCKER_HOST": f"unix://{engine.socket}"}
+        env |= {"DOCKER_HOST": f"unix://{engine.socket}"}
         run([*compose, "up", "-d"], env=env, timeout=120)
         eventually(lambda: servers_up(balancer, "blog") == 3, 60, "the container is in rotation")
-        agent = engine.docker(
-            "inspect", "-f", "{{.State.Pid}}", run([*compose, "ps", "-q", "agent"], env=env)
-        )
-        gossip = ("nsenter", "-n", "-t", agent, str(Path(sys.executable).with_name("gossip")))
+        gossip = (*engine.client, str(Path(sys.executable).with_name("gossip")))
         replace = (*compose, "up", "-d", "--force-recreate", "web")
         with load():
             for _ in range(2):

@@ -20,10 +20,10 @@ from lb.demo.load import Tally
 from tests.e2e.containers.engine import ComposeSite, Container, Images, Standalone, internal_network
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.relay import Relay
-from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
+from tests.e2e.containers.rig import NEEDS_RIG, DockerHost, docker_host_in
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.docker, NEEDS_RIG, pytest.mark.soak, pytest.mark.timeout(1800)]
 
 RATE = 100.0
 SERVERS = 3
@@ -103,7 +103,7 @@ class Balancer:
 class Host:
     """A Docker daemon with labelled containers, and the agent that advertises them."""
 
-    def __init__(self, engine: Engine, images: Images) -> None:
+    def __init__(self, engine: DockerHost, images: Images) -> None:
         self.engine = engine
         self._images = images
 
@@ -156,19 +156,16 @@ def balancer(network: str, images: Images) -> Iterator[Balancer]:
 
 @pytest.fixture(scope="module")
 def folder() -> Iterator[Path]:
-    """A directory for the daemon's files, with a path that is short enough for sockets."""
+    """A directory for the relay, with a path that is short enough for sockets."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         yield Path(name)
 
 
 @pytest.fixture(scope="module")
-def host(network: str, folder: Path, images: Images, balancer: Balancer) -> Iterator[Host]:
-    if reason := unavailable_reason():
-        pytest.skip(reason)
+def host(network: str, images: Images, balancer: Balancer) -> Iterator[Host]:
     agent = images.build("agent")
-    with second_engine(network, folder, publishes=True) as engine:
-        for image in (agent, f"{images.prefix}-web"):
-            engine.load(image)
+    with docker_host_in(network) as engine:
+        engine.load(agent, f"{images.prefix}-web")
         yield Host(engine, images)
 
 
@@ -291,8 +288,8 @@ def test_all_containers_get_requests_after_a_docker_restart(
     with requests_within(network, (balancer.address, 8080), RATE, images) as tally:
         wait_for_requests(balancer, host, applications)
         ports, began = [host.port(one) for one in applications], time.monotonic()
-        host.engine.stop()
-        host.engine.start()
+        host.engine.stop_docker()
+        host.engine.start_docker()
         back = time.monotonic()
         wait_for_requests(balancer, host, applications)
         served = time.monotonic()

@@ -1,12 +1,42 @@
-"""The README's Compose commands start a site, and print what the README shows."""
+"""The README's two sites work as written."""
+
+import re
 
 import pytest
 
+from tests.e2e.containers.build import build_agent
+from tests.e2e.containers.engine import BASES
+from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.readme import README, session_of
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
+
+MAX_LINES = 20
+
+
+@NEEDS_RIG
+@pytest.mark.needs("curl")
+def test_the_pasted_lines_put_pythons_own_web_server_behind_haproxy(images, compose_v2, tmp_path):
+    dockerfile, compose_file = re.findall(r"```(?:dockerfile|yaml)\n(.*?)```", README.read_text(), re.DOTALL)
+    assert len((dockerfile + compose_file).splitlines()) <= MAX_LINES
+    command = 'CMD ["python3", "-m", "http.server"]'
+    (tmp_path / "Dockerfile").write_text(f"FROM {BASES[1]}\n{dockerfile}{command}")
+    (tmp_path / "compose.yaml").write_text(compose_file)
+    with docker_hosts(1) as rig:
+        (host,) = rig.hosts
+        host.load(BASES[1], build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
+
+        def typed(commands):
+            return rig.type(host, commands, tmp_path, compose_v2)
+
+        typed("docker compose up -d")
+        names = set(host.docker("ps", "-q", "--filter=name=-web-").split())
+        assert len(names) == 3
+        requests = "curl -fs 'http://localhost:8080/etc/hostname?[1-6]'"
+        eventually(lambda: set(typed(requests).split()) == names, 120, "all web containers serve")
+        eventually(lambda: typed("docker compose exec web gossip members").count("alive") == 4)
 
 
 def without_names_and_addresses(lines):

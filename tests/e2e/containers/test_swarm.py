@@ -1,99 +1,212 @@
-"""Scales and updates the stack from deploy/swarm under load.
+"""Changes and breaks the site of docs/howto/swarm.md under GETs and POSTs. Each test logs its figures.
 
-These tests must not run next to other containers. When an engine leaves a swarm, it forgets the DNS names of
-all its running containers (https://github.com/moby/moby/issues/45144). So ``make test`` skips them, and
-``make soak`` runs them last.
+The stack `dns` runs the same application on the same hosts without gossip, and gets the same treatment.
 """
 
-import tempfile
-from collections.abc import Callable, Iterator
-from pathlib import Path
+import json
+import logging
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from datetime import datetime
 
 import pytest
 
-from tests.e2e.containers.engine import ComposeSite, Images, docker
-from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.second_engine import second_engine, unavailable_reason
-from tests.e2e.containers.swarm import Stack, stack, state
-from tests.support.waiting import eventually
+from tests.e2e.containers.engine import EngineError, Images
+from tests.e2e.containers.rig import NEEDS_RIG, DockerHost
+from tests.e2e.containers.swarm import (
+    APPLICATION,
+    COMPOSE_PAGE,
+    PAGE,
+    RATE,
+    SwarmSite,
+    prepared_site,
+    wait_until,
+)
+from tests.e2e.https.manual import blocks
+from tests.support.load import Load
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.early(-1), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.docker, NEEDS_RIG, pytest.mark.soak, pytest.mark.timeout(1800)]
+log = logging.getLogger(__name__)
 
-RATE = 100.0
-REACH_ALL = r"""
-for server in $(sed -En 's/^ *server [^ ]+ ([0-9.]+):8000 .*/\1/p' /run/haproxy/haproxy.cfg); do
-    timeout 1 bash -c ": </dev/tcp/$server/8000" || exit 1
-done
-"""
+DNS_PORT = 81
+OUTAGE = 180
+"""Seconds without any load balancer."""
+BOOT_GAP = 10
+"""Seconds between the starts of two hosts."""
+MERGE_TIME = 30
+"""Seconds from the start of the last task within which there must be one cluster."""
+POSTS_IN_FLIGHT = 3
+"""At any time, in the whole site. Chance decides how many of them are on a given host."""
 
 
 @pytest.fixture(scope="module")
-def deployed(images: Images, new_site: Callable[..., ComposeSite]) -> Iterator[Stack]:
-    if (now := state()) != "inactive":
-        pytest.skip(f"THIS ENGINE IS IN A SWARM ALREADY ({now})")
-    with stack(new_site().name, images, images.key, web=2) as made:
-        eventually(lambda: are_members(made, 2), 120, "the balancer follows two web servers")
-        (balancer,) = made.containers("haproxy")
-        eventually(lambda: balancer.execute("bash", "-c", REACH_ALL) == "", 120, "it reaches them")
+def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SwarmSite]:
+    """A site that has run under Compose before, and has kept its load balancer's volume."""
+    with prepared_site(images, tmp_path_factory.mktemp("home"), compose_v2) as made:
+        made.type(blocks(COMPOSE_PAGE, "Start the site")[-1])
+        made.start()
+        made.docker("stack", "deploy", "--resolve-image=never", "-c", str(APPLICATION / "dns.yaml"), "dns")
         yield made
 
 
-@pytest.fixture
-def short_folder() -> Iterator[Path]:
-    """A directory with a path that is short enough for sockets."""
-    with tempfile.TemporaryDirectory() as folder:
-        yield Path(folder)
+@contextmanager
+def compared(site: SwarmSite, name: str, only: DockerHost | None = None) -> Iterator[tuple[Load, Load]]:
+    """Wait until both stacks serve, and send the same requests to both."""
+    site.wait_for_rotation()
+    site.wait_for_tasks("dns_web", 3)
+    wait_until(lambda: site.is_served_by(set(site.containers("dns_web")), DNS_PORT), "the DNS site serves")
+    began = time.monotonic()
+    with site.load(only=only) as ours, site.load(DNS_PORT, only) as dns:
+        yield ours, dns
+    log.info("%s (%.0f s): gossip %s; DNS %s", name, time.monotonic() - began, ours, dns)
 
 
-def are_members(site: Stack, count: int) -> bool:
-    """Return whether the load balancer's servers are exactly the `count` running web containers."""
-    if not (balancers := site.containers("haproxy")):
-        return False
-    (balancer,) = balancers
-    servers = balancer.execute("grep", "-c", "^ *server ", "/run/haproxy/haproxy.cfg")
-    running = {container.id for container in site.containers("web")}
-    return int(servers) == len(running) == count and running == alive(site)
+def update(site: SwarmSite, service: str, *flags: str) -> None:
+    site.docker("service", "update", "--detach", "--no-resolve-image", *flags, service)
 
 
-def alive(site: Stack) -> set[str]:
-    """Return the web servers that the balancer knows, on any node."""
-    (balancer,) = site.containers("haproxy")
-    return {name for name, status in balancer.members().items() if status == "alive"} - {balancer.id}
+def spread(site: SwarmSite) -> None:
+    """Give each host one web task of each stack. Swarm does not move tasks to a host that has returned."""
+    for service in ("site_web", "dns_web"):
+        site.wait_for_tasks(service, 3)
+        if len(set(site.containers(service).values())) < 3:
+            for count in (1, 3):
+                update(site, service, f"--replicas={count}")
+                site.wait_for_tasks(service, count)
 
 
-def test_stack_scales_and_is_updated_without_a_failed_request(deployed: Stack, images: Images) -> None:
-    service = f"{deployed.name}_web"
-    with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
-        for count in (3, 2):
-            docker("service", "scale", "-d", f"{service}={count}")
-            eventually(lambda count=count: are_members(deployed, count), what=f"{count} web servers serve")
-        before = {container.id for container in deployed.containers("web")}
-        docker("service", "update", "-d", "--update-delay", "1s", "--env-add", "APP_VERSION=2", service)
-        eventually(lambda: are_replaced(deployed, before), 120, "both are replaced")
-    assert tally.failed == 0, tally.failures
-    assert tally.answered > RATE
+def wait_for_nodes(site: SwarmSite) -> None:
+    listing = ("node", "ls", "--format={{.Status}}")
+    wait_until(lambda: site.docker(*listing).split() == ["Ready"] * 3, "all hosts are in the swarm")
 
 
-def are_replaced(site: Stack, before: set[str]) -> bool:
-    now = {container.id for container in site.containers("web")}
-    return not now & before and are_members(site, len(before))
+def test_scaling_loses_nothing(site: SwarmSite) -> None:
+    balancers = site.containers("site_haproxy")
+    with compared(site, "scaling 3, 9, 3") as (ours, _):
+        for count in (9, 3):
+            update(site, "dns_web", f"--replicas={count}")
+            site.scale(count)
+            site.wait_for_tasks("dns_web", count)
+    assert not ours.failures
+    assert site.containers("site_haproxy") == balancers
 
 
-def test_draining_a_node_drops_no_requests(deployed: Stack, images: Images, short_folder: Path) -> None:
-    if reason := unavailable_reason():
-        pytest.skip(reason)
-    with second_engine(deployed.nodes, short_folder) as second:
-        second.load(f"{images.prefix}-web")
-        token = docker("swarm", "join-token", "-q", "worker")
-        place = ("--advertise-addr", second.address, "--listen-addr", f"{second.address}:2377")
-        second.docker("swarm", "join", *place, "--token", token, f"{deployed.manager}:2377")
-        node = second.docker("info", "-f", "{{.Swarm.NodeID}}")
-        docker("service", "scale", "-d", f"{deployed.name}_web=5")
-        eventually(lambda: len(alive(deployed)) == 5 and second.docker("ps", "-q"), 120, "both nodes serve")
-        with requests_within(deployed.network, ("haproxy", 8080), RATE, images) as tally:
-            docker("node", "update", "--availability", "drain", node)
-            eventually(lambda: not second.docker("ps", "-q"), what="the node is empty")
-            eventually(lambda: are_members(deployed, 5), 120, "the other node has taken over")
-        second.docker("swarm", "leave")
-        docker("service", "scale", "-d", f"{deployed.name}_web=2")
-    assert tally.failed == 0, tally.failures
+def test_power_loss_of_a_web_host_fails_no_more_requests_than_with_dns(site: SwarmSite) -> None:
+    spread(site)
+    host = site.rig.hosts[2]
+    with compared(site, "power loss") as (ours, dns):
+        host.power_off()
+        site.wait_for_rotation()
+    host.power_on()
+    wait_for_nodes(site)
+    assert len(ours.failures) <= max(len(dns.failures), POSTS_IN_FLIGHT)
+
+
+def test_good_update_loses_nothing(site: SwarmSite) -> None:
+    site.append("shop/Dockerfile", "ENV RELEASE=2\n")
+    with compared(site, "good update") as (ours, _):
+        old = site.containers("site_web")
+        update(site, "dns_web", "--env-add=RELEASE=2")
+        site.type(*blocks(PAGE, "Update"))
+        site.wait_for_update("dns_web")
+        site.wait_for_rotation()
+    assert not ours.failures
+    assert old.keys().isdisjoint(site.containers("site_web"))
+    assert "shop:2" in site.type("cat stack.env")
+
+
+def test_node_drain_loses_nothing(site: SwarmSite) -> None:
+    spread(site)
+    host = site.rig.hosts[2]
+    with compared(site, "node drain") as (ours, _):
+        site.type(*blocks(PAGE, "Scale"))
+        wait_until(lambda: not host.docker("ps", "-q"), "the host is empty")
+        site.wait_for_rotation()
+    site.docker("node", "update", "--availability=active", host.name)
+    assert not ours.failures
+
+
+@pytest.mark.parametrize("fault", ["crash", "never-listens", "errors"])
+def test_broken_release_is_rolled_back(site: SwarmSite, fault: str) -> None:
+    site.append("shop/Dockerfile", f"ENV FAULT={fault}\n")
+    (commands,) = blocks(PAGE, "Update")
+    with compared(site, f"release with {fault}") as (ours, _):
+        old = site.containers("site_web")
+        update(site, "dns_web", f"--env-add=FAULT={fault}")
+        with pytest.raises(EngineError):
+            site.type(commands.replace("shop:2", f"shop:{fault}"))
+        state, dns_state = site.wait_for_update("site_web"), site.wait_for_update("dns_web")
+        site.wait_for_rotation()
+    log.info("the update ended as %s; with DNS as %s", state, dns_state)
+    site.append("shop/Dockerfile", "ENV FAULT=\n")
+    update(site, "dns_web", "--env-rm=FAULT")
+    assert state == "rollback_completed"
+    assert site.containers("site_web") == old
+    assert fault not in site.type("cat stack.env")
+    assert set(ours.problems) == ({"500"} if fault == "errors" else set())
+
+
+def test_one_balancer_loses_nothing_while_the_other_is_replaced(site: SwarmSite) -> None:
+    kept, replaced = site.balancers
+    with compared(site, "the other load balancer is replaced", only=kept) as (ours, _):
+        replaced.sh("docker stop $(docker ps -q -f name=_haproxy)")
+        site.wait_for_rotation()
+    assert not ours.failures
+
+
+def test_haproxy_keeps_serving_while_gossip_lb_cannot_start(site: SwarmSite) -> None:
+    site.wait_for_rotation()
+    balancers, host = site.containers("site_haproxy"), site.balancers[0]
+    with site.load(only=host) as load:
+        host.sh("echo typo >>/srv/lb/lb.toml")
+        host.sh("docker exec $(docker ps -q -f name=site_haproxy) s6-svc -k /run/service/agent")
+        load.wait_for(2 * RATE * 30)  # as long as six health checks
+        host.sh("sed -i /typo/d /srv/lb/lb.toml")
+    assert not load.failures
+    assert site.containers("site_haproxy") == balancers
+
+
+def test_web_tasks_outlive_an_outage_of_all_balancers(site: SwarmSite) -> None:
+    site.wait_for_rotation()
+    tasks = site.containers("site_web")
+    for host in site.balancers:
+        site.docker("node", "update", "--label-rm=balancer", host.name)
+    site.wait_for_tasks("site_haproxy", 0)
+    time.sleep(OUTAGE)
+    for host in site.balancers:
+        site.docker("node", "update", "--label-add=balancer=true", host.name)
+    site.wait_for_rotation()
+    assert site.containers("site_web") == tasks
+
+
+def is_one_cluster(site: SwarmSite) -> bool:
+    """Return whether all five tasks run, and each sees all of them as alive."""
+    tasks = site.containers("site_")
+
+    def sees_all(name: str) -> bool:
+        listing = tasks[name].docker("exec", name, "gossip", "members", "-status=alive", "-format=json")
+        return {member["name"] for member in json.loads(listing)["members"]} >= tasks.keys()
+
+    return len(tasks) == 5 and all(map(sees_all, tasks))
+
+
+@pytest.mark.parametrize("order", ["123", "321", "231", "312", "213"])
+def test_one_cluster_forms_after_all_hosts_lose_power(site: SwarmSite, order: str) -> None:
+    site.rig.on_all_hosts(DockerHost.power_off)
+    with ThreadPoolExecutor() as pool:  # Docker's start waits for a second manager
+        boots = []
+        for number in order:
+            time.sleep(BOOT_GAP if boots else 0)
+            boots.append(pool.submit(site.rig.hosts[int(number) - 1].power_on))
+        for boot in boots:
+            boot.result()
+    wait_until(lambda: is_one_cluster(site), lambda: site.docker("stack", "ps", "--no-trunc", "site"))
+    merged = time.time()
+    tasks = site.containers("site_")
+    starts = [host.docker("inspect", "-f", "{{.State.StartedAt}}", name) for name, host in tasks.items()]
+    seconds = merged - max(map(datetime.fromisoformat, starts)).timestamp()
+    log.info("boot order %s: one cluster at most %.1f s after the last task's start", order, seconds)
+    site.wait_for_rotation()
+    assert seconds < MERGE_TIME

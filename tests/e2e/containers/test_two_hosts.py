@@ -1,109 +1,100 @@
-"""Runs deploy/compose on a load balancer host and on two hosts with two applications each.
+"""Follows "Run on several hosts" in docs/howto/containers.md: a load balancer, and two hosts with labels."""
 
-The hosts share only the encryption key, and the applications know nothing about gossip.
-"""
-
-import json
 import logging
 import shutil
-import tempfile
-import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.engine import ROOT, ComposeSite, Images, internal_network
-from tests.e2e.containers.load import requests_within
-from tests.e2e.containers.second_engine import Engine, second_engine, unavailable_reason
+from tests.e2e.containers.build import build_agent
+from tests.e2e.containers.engine import BASES, ROOT, EngineError, Images
+from tests.e2e.containers.rig import NEEDS_RIG, DockerHost, Rig, docker_hosts
+from tests.e2e.containers.swarm import APPLICATION, COMPOSE_PAGE
+from tests.e2e.https.manual import SHOP, blocks
+from tests.support.certificates import ROOT_CA, issue
+from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1800)]
-
-ROUNDS = 10
-RATE = 50.0
-OTHERS = ("POST", "/", "50", "GET", "/?delay=4", "0.5", "POST", "/?delay=2", "1", "GET", "/blog", "10")
-APPLICATION = "image: {image}, entrypoint: [python3, /srv/app/app.py], healthcheck: {{disable: true}}"
-SERVICES = """
-services:
-  web: {{{application}}}
-  blog: {{{application}, ports: ["8000"], labels: {{gossip.service: blog}}}}
-"""
+pytestmark = [pytest.mark.docker, NEEDS_RIG, pytest.mark.soak, pytest.mark.timeout(1800)]
 log = logging.getLogger(__name__)
 
-
-@pytest.fixture
-def network(new_site: Callable[..., ComposeSite]) -> Iterator[str]:
-    with internal_network(new_site().name) as name:
-        yield name
+PAGE = "howto/containers.md"
+RATE = 15
 
 
-@pytest.fixture
-def engines(network: str, images: Images) -> Iterator[list[Engine]]:
-    """The Docker daemons of the load balancer host and of two application hosts."""
-    if reason := unavailable_reason():
-        pytest.skip(reason)
-    agent = images.build("agent")
-    with ExitStack() as stack:
-        made = []
-        for number, wanted in ((250, f"{images.prefix}-haproxy"), (251, agent), (252, agent)):
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
-            made.append(stack.enter_context(second_engine(network, folder, number, publishes=True)))
-            for image in dict.fromkeys((wanted, f"{images.prefix}-web")):
-                made[-1].load(image)
+class LabelledSite:
+    """Three hosts, each with its own directory in `home`."""
+
+    def __init__(self, rig: Rig, home: Path, docker_config: str) -> None:
+        self.rig, self.home, self._docker_config = rig, home, docker_config
+        self.balancer, *self.servers = rig.hosts
+
+    def type(self, host: DockerHost, commands: str) -> str:
+        return self.rig.type(host, commands, self.home / host.name, self._docker_config)
+
+    def update(self, host: DockerHost, fault: str) -> None:
+        self.type(host, f"docker build -t shop:2 --build-arg FAULT={fault} {APPLICATION}")
+        self.type(host, *blocks(PAGE, "Deploy a new version"))
+
+    def containers(self) -> set[str]:
+        return {name for host in self.servers for name in host.docker("ps", "-qf", "name=-web-").split()}
+
+    def all_serve(self) -> bool:
+        responses = self.type(self.balancer, "curl -fs 'http://10.0.0.1/?[1-8]'")
+        return all(name in responses for name in self.containers())
+
+    def load(self) -> Load:
+        return Load(
+            [self.balancer.address], [Traffic(each, RATE, Http(each, port=80)) for each in ("GET", "POST")]
+        )
+
+
+@pytest.fixture(scope="module")
+def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabelledSite]:
+    start_balancer, start_server = blocks(PAGE, "Run on several hosts")
+    with docker_hosts(1, 2, 3) as rig:
+        made = LabelledSite(rig, tmp_path_factory.mktemp("home"), compose_v2)
+        for host in rig.hosts:
+            shutil.copytree(ROOT / "deploy/compose", made.home / host.name)
+            made.type(host, f"install -m 640 {images.key} gossip.key")
+        made.balancer.load(f"{images.prefix}-haproxy", prefix=images.prefix)
+        made.type(made.balancer, start_balancer)
+        for host in made.servers:
+            host.load(BASES[1], build_agent(images), prefix=images.prefix)
+            made.type(host, f"docker build -t shop:1 {APPLICATION}\n{start_server}")
+        eventually(made.all_serve, 120, "both hosts serve")
         yield made
 
 
-class AppHost:
-    """A host with two applications, and the agent that announces them."""
-
-    def __init__(self, engine: Engine, folder: Path, images: Images, seed: str, name: str) -> None:
-        self._engine = engine
-        self._files = ("-f", str(folder / "host.yaml"), "-f", str(folder / "services.yaml"))
-        self._env = {"IMAGE_PREFIX": images.prefix, "SEED": seed, "NODE": name}
-        self._env |= {"WEB_PORT": "8000", "ENGINE_SOCKET": engine.socket}
-
-    def compose(self, *arguments: str) -> str:
-        return self._engine.compose("site", *self._files, *arguments, **self._env)
-
-    def replace(self, service: str) -> None:
-        """Replace an application as the how-to describes."""
-        self.compose("exec", "-T", "agent", "gossip", "drain", "--service", service)
-        self.compose("up", "-d", "--no-deps", "--force-recreate", service)
-        self.compose("exec", "-T", "agent", "gossip", "undrain", "--service", service)
+def test_good_release_loses_no_request(site: LabelledSite) -> None:
+    old = site.containers()
+    with site.rig.on_switch(), site.load() as load:
+        for host in site.servers:
+            site.update(host, "none")
+    log.info("good release: %s", load)
+    assert not load.failures
+    assert old.isdisjoint(site.containers())
+    assert site.all_serve()
 
 
-def test_ten_deploys_on_two_hosts_lose_no_request(
-    network: str, engines: list[Engine], images: Images, tmp_path: Path
-) -> None:
-    edge, *others = engines
-    for name in ("balancer", "host"):
-        shutil.copy(ROOT / f"deploy/compose/{name}.yaml", tmp_path)
-    shutil.copy(images.key, tmp_path / "gossip.key")
-    application = APPLICATION.format(image=f"{images.prefix}-web")
-    (tmp_path / "services.yaml").write_text(SERVICES.format(application=application))
-    began = time.monotonic()
-    balancer = {"IMAGE_PREFIX": images.prefix, "ROUTES": "*=web,*/blog=blog"}
-    edge.compose("edge", "-f", str(tmp_path / "balancer.yaml"), "up", "-d", **balancer)
-    hosts = [AppHost(each, tmp_path, images, edge.address, f"host-{n}") for n, each in enumerate(others, 1)]
-    for host in hosts:
-        host.compose("up", "-d")
-    (haproxy,) = edge.docker("ps", "-q").split()
-    told = ("exec", haproxy, "gossip-lb", "status", "--format", "json")
+def test_release_that_answers_500_is_rejected(site: LabelledSite) -> None:
+    old = site.containers()
+    with site.rig.on_switch(), site.load() as load, pytest.raises(EngineError, match="removing the new"):
+        site.update(site.servers[0], "errors")
+    log.info("release that answers 500: %s", load)
+    assert set(load.problems) == {"500"}
+    assert site.containers() == old
 
-    def serving() -> int:
-        return sum(row["haproxy"].startswith("UP") for row in json.loads(edge.docker(*told))["servers"])
 
-    eventually(lambda: serving() == 4, 120, "all four serve")
-    log.info("two hosts serve %.1f s after the first command", time.monotonic() - began)
-    with requests_within(network, (edge.address, 8080), RATE, images, *OTHERS) as tally:
-        began = time.monotonic()
-        for _ in range(ROUNDS):
-            for host in hosts:
-                for service in ("web", "blog"):
-                    host.replace(service)
-        each = (time.monotonic() - began) / ROUNDS / 4
-    log.info("%d requests, %d failed, %.1f s a deploy", tally.sent, tally.failed, each)
-    assert tally.failed == 0, tally.failures
-    assert tally.answered > RATE
+def test_balancer_serves_https_on_port_443_as_user_1000(site: LabelledSite) -> None:
+    host, issued = site.balancer, issue(SHOP)
+    for name, content in {"fullchain": issued.chain, "privkey": issued.key, "root": ROOT_CA.pem}.items():
+        (site.home / host.name / f"{name}.pem").write_bytes(content)
+    install, settings = blocks(COMPOSE_PAGE, "Serve HTTPS")
+    site.type(host, install)
+    (site.home / host.name / "lb/lb.toml").write_text(settings.replace(":8443", ":443"))
+    site.type(host, *blocks(COMPOSE_PAGE, "Reload the settings"))
+    request = f"curl -fs --cacert root.pem --connect-to ::{host.address}: https://{SHOP}/"
+    eventually(lambda: "host" in site.type(host, request), what="HTTPS is served")
+    assert "Uid:\t1000\t1000" in site.type(host, "docker compose exec haproxy cat /proc/1/status")

@@ -97,8 +97,10 @@ def environments() -> dict[str, dict[str, str]]:
         if "env" in container
     }
     more = (DEPLOY / "swarm" / "stack.yaml", DEPLOY / "monitoring" / "compose.yaml")
-    for file in (*ROOT.glob("compose*.yaml"), *more):
-        for name, service in yaml.safe_load(file.read_text())["services"].items():
+    examples = (DEPLOY / "compose" / f"{name}.yaml" for name in ("labels", "sidecar", "two-haproxy"))
+    for file in (ROOT / "compose.yaml", *examples, *more):
+        with_defaults = re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", file.read_text())
+        for name, service in yaml.safe_load(with_defaults)["services"].items():
             found[f"{file.name} {name}"] = dict(service.get("environment", {}))
     for group in nomad()["job"][0]['"site"']["group"]:
         ((name, body),) = group.items()

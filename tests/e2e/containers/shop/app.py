@@ -40,6 +40,7 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def do_POST(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
         time.sleep(POST_TIME)
         self.do_GET()
 
@@ -49,7 +50,7 @@ def main(command: str = "serve") -> None:
     os.write(1, f"shop: {command}\n".encode())
     if command == "serve" and FAULT == "crash":
         sys.exit("shop: cannot reach the database")
-    if command == "worker":
+    if command == "worker" or FAULT == "never-listens":
         signal.pause()
     if command == "serve":
         Server(("127.0.0.1" if FAULT == "loopback" else "", 8000), Handler).serve_forever()

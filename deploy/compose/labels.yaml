@@ -1,5 +1,5 @@
 # One agent advertises every container that has the label gossip.service. The images need no changes:
-#   docker compose -f compose.labels.yaml up --build --scale web=3        then http://127.0.0.1:8080
+#   docker compose -f deploy/compose/labels.yaml up --build --scale web=3        then http://127.0.0.1:8080
 x-member: &member
   restart: unless-stopped
   networks: {default: {aliases: [gossip]}} # where members look for others
@@ -14,26 +14,24 @@ services:
 
   agent:
     <<: *member
-    build: {context: ., dockerfile: images/Dockerfile, target: agent, network: "${BUILD_NETWORK:-default}"}
+    build: {context: ../.., dockerfile: images/Dockerfile, target: agent, network: "${BUILD_NETWORK:-default}"}
     image: ${IMAGE_PREFIX:-gossip}-agent
-    command: [--docker, --node=engine, --no-leave-on-terminate, --retry-join=gossip, --retry-interval=1s]
+    command: [--docker, --node=engine, --no-leave-on-terminate]
     user: root # the owner of the engine's socket
     # If Docker restarts and replaces this socket, the agent exits. Its restart mounts the new socket.
     volumes: ["/var/run/docker.sock:/var/run/docker.sock"]
-    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 
   haproxy:
     <<: *member
-    build: {context: ., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
+    build: {context: ../.., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
     image: ${IMAGE_PREFIX:-gossip}-haproxy
     ports: ["127.0.0.1:${HTTP_PORT:-8080}:8080"]
     tmpfs: [/run]
     volumes: ["haproxy:/run/haproxy"]
-    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 
 volumes:
   haproxy:
 
 secrets:
   gossip_key:
-    file: ${GOSSIP_KEY_FILE:-./images/demo.key}
+    file: ${GOSSIP_KEY_FILE:-../../images/demo.key}

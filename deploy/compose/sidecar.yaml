@@ -1,5 +1,5 @@
 # The agent runs as a sidecar container, next to a web server whose image does not include the agent:
-#   docker compose -f compose.sidecar.yaml up --build
+#   docker compose -f deploy/compose/sidecar.yaml up --build
 # The agent shares the web server's network namespace. Each web server therefore needs its own pair of
 # services, and --scale does not work.
 x-hardened: &hardened
@@ -11,7 +11,7 @@ x-hardened: &hardened
 
 x-web: &web
   <<: *hardened
-  build: {context: ., dockerfile: images/Dockerfile, target: web, network: "${BUILD_NETWORK:-default}"}
+  build: {context: ../.., dockerfile: images/Dockerfile, target: web, network: "${BUILD_NETWORK:-default}"}
   image: ${IMAGE_PREFIX:-gossip}-web
   # An example. Any image without an agent works here.
   entrypoint: [python3, /srv/app/app.py]
@@ -22,19 +22,16 @@ x-web: &web
 
 x-agent: &agent
   <<: *hardened
-  build: {context: ., dockerfile: images/Dockerfile, target: agent, network: "${BUILD_NETWORK:-default}"}
+  build: {context: ../.., dockerfile: images/Dockerfile, target: agent, network: "${BUILD_NETWORK:-default}"}
   image: ${IMAGE_PREFIX:-gossip}-agent
   secrets: [gossip_key]
   environment:
-    GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key
     GOSSIP_TAGS: role=backend,port=8000
-    GOSSIP_RETRY_JOIN: gossip
-    GOSSIP_RETRY_INTERVAL: 1s
 
 services:
   haproxy:
     <<: *hardened
-    build: {context: ., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
+    build: {context: ../.., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
     image: ${IMAGE_PREFIX:-gossip}-haproxy
     networks:
       default:
@@ -42,7 +39,6 @@ services:
     ports: ["127.0.0.1:${HTTP_PORT:-8080}:8080"]
     volumes: ["haproxy:/run/haproxy"]
     secrets: [gossip_key]
-    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 
   web-1: *web
   web-1-agent:
@@ -61,4 +57,4 @@ volumes:
 
 secrets:
   gossip_key:
-    file: ${GOSSIP_KEY_FILE:-./images/demo.key}
+    file: ${GOSSIP_KEY_FILE:-../../images/demo.key}

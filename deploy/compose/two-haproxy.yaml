@@ -1,5 +1,5 @@
 # Adds a second load balancer for the same cluster on 127.0.0.1:8081:
-#   docker compose -f compose.yaml -f compose.two-haproxy.yaml up --build --scale web=5
+#   docker compose -f compose.yaml -f deploy/compose/two-haproxy.yaml up --build --scale web=5
 services:
   haproxy-2:
     build: {context: ., dockerfile: images/Dockerfile, target: haproxy, network: "${BUILD_NETWORK:-default}"}
@@ -15,7 +15,6 @@ services:
     ports: ["127.0.0.1:${HTTP_PORT_2:-8081}:8080"]
     volumes: ["haproxy-2:/run/haproxy"]
     secrets: [gossip_key]
-    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
 
 volumes:
   haproxy-2:
