@@ -89,9 +89,7 @@ class AgentProcess:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             os.execve(arguments[0], arguments, self._environment)  # noqa: S606
         except OSError as error:
-            print_error(
-                "gossip agent", f"cannot run '{arguments[0]}': {os.strerror(error.errno or 0).lower()}"
-            )
+            print_error("gossip agent", f"cannot run '{arguments[0]}': {str(error.strerror).lower()}")
         finally:
             os._exit(CANNOT_EXECUTE)
 

@@ -20,8 +20,8 @@ class Application:
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._watched = [pid]
-        self._programs = [pid]
+        self._watched = {pid}
+        self._programs = {pid}
         self._stop_signal = 0
         self._children_at_stop: list[int] = []
         self._returncode = 0
@@ -61,10 +61,9 @@ class Application:
 
     def handle_exit(self, pid: int, returncode: int) -> None:
         """Note that the parent has reaped `pid`. A negative `returncode` is the signal that ended it."""
-        if pid == self._pid or pid in self._programs:
+        if pid in self._programs:
             self._returncode = returncode
-        if pid in self._watched:
-            self._watched.remove(pid)
+        self._watched.discard(pid)  # another process may get the ID
         if pid == self._pid and returncode == -self._stop_signal:
             # The signal killed a wrapper, such as bash with a trap on EXIT, so it was not passed on.
             for child in filter(_is_child, self._children_at_stop):
@@ -80,10 +79,10 @@ class Application:
             send_signal(pid, signal.SIGTERM)
         for pid in recipients.programs:
             send_signal(pid, self._stop_signal)
-        self._programs += [pid for pid in recipients.programs if pid not in self._programs]
+        self._programs.update(recipients.programs)
         shells = [pid for pid, _ in recipients.shells]
         found = [*shells, *recipients.programs, *recipients.background, *recipients.filters]
-        self._watched += [pid for pid in found if pid not in self._watched]
+        self._watched.update(found)
 
 
 def send_signal(pid: int, number: int) -> None:

@@ -1,11 +1,10 @@
 """``gossip run -- COMMAND``. Its help is in `gossip.cli.commands.run`."""
 
-import os
 import sys
 
 from gossip.original_environment import original_environment
 from gossip.run.signals import signal, signal_number
-from gossip.run.spawn import CANNOT_EXECUTE, INVALID_USAGE, STDERR, Command, print_error
+from gossip.run.spawn import INVALID_USAGE, STDERR, Command, print_error
 
 PROGRAM = "gossip run"
 STOP_SIGNAL_VARIABLE = "GOSSIP_STOP_SIGNAL"
@@ -32,11 +31,7 @@ def run_command(arguments: list[str]) -> int:
         print_error(PROGRAM, f"{STOP_SIGNAL_VARIABLE}: '{name[:70]}' cannot be a stop signal: {advice}")
         return INVALID_USAGE
     command = Command(PROGRAM, arguments, environment, may_use_terminal=True)
-    try:
-        pid = command.start()
-    except OSError as error:
-        print_error(PROGRAM, f"cannot start a process: {os.strerror(error.errno or 0).lower()}")
-        return CANNOT_EXECUTE
+    pid = command.start_or_exit()
 
     from gossip.run.agent_process import AgentProcess
     from gossip.run.log_lines import LogWriter

@@ -8,7 +8,7 @@ import os
 import sys
 
 from gossip.original_environment import LAUNCHER_VARIABLE, original_environment
-from gossip.run.spawn import CANNOT_EXECUTE, INVALID_USAGE, STDOUT, Command, print_error
+from gossip.run.spawn import INVALID_USAGE, STDOUT, Command
 
 PROGRAM = "init"
 DEFAULT_LAUNCHER = "/opt/gossip/bin/gossip"
@@ -33,22 +33,18 @@ def main() -> int:
     if search_path.partition(":")[0] != programs:
         environment["PATH"] = f"{programs}:{search_path}"
     command = Command(PROGRAM, sys.argv[1:], environment, may_use_terminal=False)
-    try:
-        pid = command.start()
-    except OSError as error:
-        print_error(PROGRAM, f"cannot start a process: {os.strerror(error.errno or 0).lower()}")
-        return CANNOT_EXECUTE
+    pid = command.start_or_exit()
 
     from gossip.run.agent_process import AgentProcess
     from gossip.run.init_supervisor import InitSupervisor
     from gossip.run.parent import Parent
 
-    supervisor = InitSupervisor(_kill_timeout(f"{programs}/{KILL_TIMEOUT_FILE}"))
+    supervisor = InitSupervisor(read_kill_timeout(f"{programs}/{KILL_TIMEOUT_FILE}"))
     agent = AgentProcess([sys.executable, "-m", "gossip"], environment, STDOUT)
     return Parent(supervisor, command, pid, agent, writer).run()
 
 
-def _kill_timeout(path: str) -> float | None:
+def read_kill_timeout(path: str) -> float | None:
     """Return the seconds in the file at `path`. As in s6, 0 means that the application is never killed."""
     try:
         with open(path, "rb") as file:  # noqa: PTH123 - pathlib is slow to import

@@ -42,7 +42,7 @@ class Parent:
         """Run until the supervisor decides to exit, and return the exit code."""
         _adopt_orphans()
         _fill_closed_descriptors()
-        while True:
+        while self._exit_code is None:
             received = self._wait_for_signal()
             self._supervisor.handle_free_memory(free_memory())
             # Reports come first: whether the agent has joined decides how it is stopped.
@@ -51,8 +51,7 @@ class Parent:
             if self._is_for_supervisor(received):
                 self._perform(self._supervisor.handle_signal(received.si_signo, time.monotonic()))
             self._perform(self._supervisor.handle_timeout(time.monotonic()))
-            if self._exit_code is not None:
-                return self._exit_code
+        return self._exit_code
 
     def _wait_for_signal(self) -> "signal.struct_siginfo":
         """Wait for a signal, which is SIGALRM at the supervisor's deadline.

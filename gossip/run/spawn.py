@@ -54,6 +54,14 @@ class Command:
         finally:
             os._exit(code)
 
+    def start_or_exit(self) -> int:
+        """Start the application and return its process ID. If no process can be created, exit with 126."""
+        try:
+            return self.start()
+        except OSError as error:
+            print_error(self._program, f"cannot start a process: {str(error.strerror).lower()}")
+            raise SystemExit(CANNOT_EXECUTE) from None
+
     def _execute(self) -> None:
         if not self.shares_terminal:
             os.setsid()

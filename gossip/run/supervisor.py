@@ -132,8 +132,6 @@ class Supervisor:
         """Handle the application's exit. `code` is 128 + N after signal N."""
         self._is_application_running = False
         self._application_exit_code = code
-        self._kill_application_at = NEVER
-        self._cancel_stop_at = NEVER
         if self._stop_signal is None:
             return self._begin_stop(self._default_stop_signal, now)
         return self._continue_stop(now)

@@ -15,6 +15,8 @@ from tests.support.waiting import eventually
 
 RUN = (*OURS, "run", "--")
 INIT = (sys.executable, "-c", "import sys; from gossip.run.init import main; sys.exit(main())")
+WITHOUT_CAPABILITIES = ("setpriv", "--bounding-set=-all,+setuid,+setgid", "--inh-caps=-all")
+"""Like root in a hardened container, the command can neither signal nor inspect another user's processes."""
 PORT = 18473
 TIMEOUT = 60
 

@@ -2,6 +2,7 @@
 
 import socket
 import sys
+import time
 
 import pytest
 
@@ -42,9 +43,9 @@ def test_port_comes_from_the_variable_or_the_tag(variables, port):
 
 
 def test_check_fails_without_a_ready_agent(marker, listener):
-    assert healthcheck.main() == 0
-    marker.update(is_healthy=False)
-    assert healthcheck.main() == 1
+    for is_healthy in (True, False, False, True, True):
+        marker.update(is_healthy=is_healthy)
+        assert healthcheck.main() == (0 if is_healthy else 1)
 
 
 def test_check_after_a_success_watches_until_the_port_closes(marker, listener, monkeypatch):
@@ -53,3 +54,33 @@ def test_check_after_a_success_watches_until_the_port_closes(marker, listener, m
     monkeypatch.setattr(healthcheck.time, "sleep", lambda _: listener.close())
     assert healthcheck.main() == 0
     assert healthcheck.main() == 1
+    monkeypatch.delenv("PORT")
+    monkeypatch.setattr(healthcheck.time, "sleep", lambda _: pytest.fail("a recovery is reported at once"))
+    assert healthcheck.main() == 0
+
+
+@pytest.mark.parametrize(
+    ("first", "age", "second"),
+    [
+        ([], 0, ["--watch"]),
+        (["--watch"], 0, []),
+        (["--watch"], 7200, ["--watch"]),
+        (["--watch"], -7200, ["--watch"]),
+    ],
+    ids=["after-manual-check", "manual-check", "after-pause", "clock-set-back"],
+)
+def test_any_other_check_probes_only_once(marker, listener, monkeypatch, first, age, second):
+    monkeypatch.setattr(healthcheck, "MAX_GAP", 3600)
+    monkeypatch.setattr(healthcheck.time, "sleep", lambda _: listener.close())
+    sys.argv[1:] = first
+    assert healthcheck.main() == 0
+    later = time.time() + age + 1
+    monkeypatch.setattr(healthcheck.time, "time", lambda: later)
+    sys.argv[1:] = second
+    assert healthcheck.main() == 0
+
+
+@pytest.mark.parametrize(("port", "code"), [("", 0), ("http", 1), ("65536", 1)])
+def test_check_needs_no_port_but_fails_with_an_invalid_one(marker, monkeypatch, port, code):
+    monkeypatch.setenv("PORT", port)
+    assert healthcheck.main() == code

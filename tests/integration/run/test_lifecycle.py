@@ -11,12 +11,10 @@ from pathlib import Path
 import pytest
 
 from gossip.run.process_table import is_running
-from tests.integration.run.harness import INIT, PORT, RUN
+from tests.integration.run.harness import INIT, PORT, RUN, WITHOUT_CAPABILITIES
 from tests.support.agents import OURS
 from tests.support.waiting import eventually
 
-WITHOUT_CAPABILITIES = ("setpriv", "--bounding-set=-all,+setuid,+setgid", "--inh-caps=-all")
-"""Like root in a hardened container, the command can neither signal nor inspect another user's processes."""
 LIKE_GOSU = "setpriv --reuid=1001 --regid=1002 --clear-groups"
 
 
@@ -144,6 +142,14 @@ def test_killed_agent_is_not_restarted_without_enough_memory(parent):
     os.kill(parent.agent_pid, signal.SIGKILL)
     parent.wait_for("restarting it when memory is free")
     assert parent.agent_pid is None
+
+
+def test_background_command_that_ignores_sigint_gets_sigterm_and_is_waited_for(parent):
+    job = "trap 'sleep 0.2; echo finished; exit' TERM; echo started; while :; do sleep 0.05; done"
+    parent.start("sh", "-c", """bash -c 'exec -a job sh -c "$0"' "$0" & wait""", job)
+    parent.wait_for("started")
+    parent.signal(signal.SIGINT)
+    assert (parent.wait(), parent.output) == (143, "started\nfinished\n")
 
 
 def test_reload_signal_reaches_the_server_under_a_shell(parent):

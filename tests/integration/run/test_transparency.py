@@ -54,6 +54,7 @@ def test_signal_state_and_descriptors_are_kept(parent, command):
     [
         (("sh", "-c", "exit 7"), 7, ""),
         (("sh", "-c", "kill -9 $$"), 137, ""),
+        (("",), 127, "gossip run: cannot run '': the name is empty\n"),
         (("/dev/null",), 126, "gossip run: cannot run '/dev/null': permission denied\n"),
         (("/no/program",), 127, "gossip run: cannot run '/no/program': no such file or directory\n"),
     ],
@@ -61,6 +62,11 @@ def test_signal_state_and_descriptors_are_kept(parent, command):
 def test_exit_codes_are_those_of_tini(parent, command, code, error):
     done = parent.run(*command)
     assert (done.returncode, done.stderr.decode()) == (code, error)
+
+
+def test_exit_code_arrives_although_sigchld_was_ignored(parent):
+    done = parent.run("sh", "-c", "exit 7", preexec_fn=lambda: signal.signal(signal.SIGCHLD, signal.SIG_IGN))
+    assert done.returncode == 7
 
 
 def test_command_reads_its_terminal_and_gets_ctrl_c_once(parent):
@@ -89,6 +95,8 @@ def test_command_reads_its_terminal_and_gets_ctrl_c_once(parent):
         parent.signal(signal.SIGUSR1)  # the parent handles its own SIGINT first
         eventually(lambda: shows(b"got SIGUSR1"), TIMEOUT, shown.decode)
         assert (shown.count(b"read typed"), shown.count(b"got SIGINT")) == (1, 1)
+        os.dup2(terminal, controller)  # closes the terminal, which signals only the session's leader
+        assert parent.wait() == 1, "the application fails to print the hangup"
     finally:
         parent.kill()
         os.close(controller)

@@ -47,13 +47,13 @@ def restart_delay(scenario, code):
     """Let the agent exit, and return the seconds until the next agent starts."""
     exited_at = scenario.now
     scenario.exit_agent(code)
-    scenario.wait_for_timer()
-    return scenario.times_of(StartAgent)[-1] - exited_at
+    assert [action[0] for action in scenario.wait_for_timer()] == [StartAgent]
+    return scenario.now - exited_at
 
 
 def test_first_agent_waits_for_the_port_without_a_timeout(starting):
     (start,) = starting.performed(StartAgent)
-    assert start.port_timeout == NEVER
+    assert (start.port_timeout, start.needs_address) == (NEVER, False)
     assert starting.wait(DAY) == []
 
 
@@ -74,7 +74,6 @@ def test_stop_drains_and_then_sends_the_same_signal_and_waits(number):
     assert scenario.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
     assert scenario.wait(SURVIVAL_TIME - 1) == []
     assert scenario.exit_application(3) == [(Exit, 3)]
-    assert scenario.supervisor.deadline == NEVER
 
 
 @pytest.mark.parametrize("number", [SIGTERM, SIGQUIT])
@@ -91,7 +90,8 @@ def test_application_that_survives_its_signal_rejoins_every_time(serving, number
         assert serving.signal(number) == [(SignalAgent, SIGTERM)]
         assert serving.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
         assert serving.signal(number) == [(SignalApplication, number)]
-        assert serving.wait(SURVIVAL_TIME) == [(StartAgent, NEVER, False)]
+        assert serving.wait(SURVIVAL_TIME - 1) == []
+        assert serving.wait(1) == [(StartAgent, NEVER, False)]
         assert serving.join() == []
         assert serving.supervisor.is_healthy
     assert serving.messages == ["the application survived the signal: rejoining if its port is open"] * 2
@@ -196,6 +196,7 @@ def test_agent_that_cannot_start_is_restarted_with_backoff(starting):
 def test_agent_is_not_restarted_after_gossip_leave(serving):
     serving.exit_agent(AGENT_LEFT)
     assert serving.wait(DAY) == []
+    assert serving.messages == ["the agent has left and is not restarted"]
     assert serving.signal(SIGTERM) == [(StopApplication, SIGTERM)]
 
 
@@ -208,7 +209,8 @@ def test_agent_that_lost_its_address_waits_for_a_new_one_and_does_not_delay_a_st
 def test_invalid_settings_stop_the_application_with_its_stop_signal_and_exit_with_2():
     scenario = Scenario(Supervisor(SIGWINCH))
     assert scenario.exit_agent(INVALID_SETTINGS) == [(StopApplication, SIGWINCH)]
-    assert scenario.wait(ABORT_TIMEOUT) == [(KillApplication,)]
+    assert scenario.wait(ABORT_TIMEOUT - 1) == []
+    assert scenario.wait(1) == [(KillApplication,)]
     assert scenario.exit_application(KILLED) == [(Exit, 2)]
     assert scenario.messages == []
 
@@ -225,3 +227,25 @@ def test_container_is_healthy_from_the_agents_readiness_until_the_stop(starting)
     assert starting.supervisor.is_healthy
     starting.signal(SIGTERM)
     assert not starting.supervisor.is_healthy
+
+
+def test_signal_before_the_first_agent_stops_the_application_at_once():
+    supervisor = Supervisor(SIGTERM)
+    assert [type(action) for action in supervisor.handle_signal(SIGTERM, 1.0)] == [StopApplication]
+    assert supervisor.deadline == NEVER
+
+
+def test_dead_agent_is_not_started_for_an_application_that_has_exited(serving):
+    serving.exit_agent(KILLED)
+    assert serving.exit_application(1) == [(Exit, 1)]
+
+
+def test_only_the_agent_after_a_lost_address_waits_for_an_address(serving):
+    restart_delay(serving, ADDRESS_LOST)
+    serving.join()
+    restart_delay(serving, KILLED)
+    assert [start.needs_address for start in serving.performed(StartAgent)] == [False, True, False]
+    assert serving.messages == [
+        "the agent lost its address: restarting it when there is a new one",
+        "the agent exited: restarting it",
+    ]
