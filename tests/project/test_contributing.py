@@ -43,6 +43,8 @@ def test_the_paths_are_found():
         "Wire of a ping",
         "An alive changes state",
         "A graceful leave",
+        "A crash reaches the policy",
+        "A failure reaches haproxy.cfg",
         "A new server reaches HAProxy",
     }
 

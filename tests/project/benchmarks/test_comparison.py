@@ -101,7 +101,7 @@ def test_tables_have_medians_worst_samples_totals_and_timeouts(measured):
     results.rows["crash_swap"].ours[0] = NEVER
     assert page.tables(results).splitlines()[2:] == [
         "| graceful leave, ms | 8 | 1000 | 4500 | 2000 | 9000 | 0.50 | 3 |",
-        "| crash, s | 8 | 9.00 | 1 timed out | 2.00 | 9.00 | 4.50 | 3 |",
+        "| killed process, s | 8 | 9.00 | 1 timed out | 2.00 | 9.00 | 4.50 | 3 |",
         "| changes that reloaded HAProxy | 8 | 0 |  | 12 |  |  | 3 |",
     ]
 
