@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from gossip.agent.ipc.listener import open_unix_listener
 from gossip.errors import ConfigError, StartError
-from lb.locations import SOCKET_NAME as SOCKET_NAME  # noqa: PLC0414
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -23,10 +23,11 @@ from lb.haproxy.failover.connections import abort_requests, why_failover_is_limi
 from lb.offload import offload
 from lb.policy.plan import ServerKey
 from lb.policy.rotation import Cause
-from lb.policy.traffic.ejection import Change, EjectionEvent
+from lb.policy.traffic.findings import NO_FINDINGS
 from lb.policy.traffic.hung import POLL_INTERVAL, Probes
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Actions, Judge
+from lb.policy.traffic.states import Change, Event, State
 from lb.policy.view import ServerName, Servers
 from lb.probes import find_unresponsive
 
@@ -47,6 +48,7 @@ class TrafficTask:
         source: Callable[[], BaseConfig],
     ) -> None:
         self.failover_blocker: str | None = None  # see `why_failover_is_limited`; None until HAProxy responds
+        self.findings = NO_FINDINGS
         self._haproxy = haproxy
         self._balancer = balancer
         self._controller = controller
@@ -74,7 +76,8 @@ class TrafficTask:
                     len(views), judge.observe, views, decisions, rules, membership, view.taken_at
                 )
                 actions = await offload(len(views), judge.decide, await _probe(agent, probes))
-                await self._drain(actions, views)
+                self.findings = judge.findings
+                await self._drain(actions)
                 with suppress(HAProxyError):
                     await self._send_commands(actions)
         finally:
@@ -102,21 +105,14 @@ class TrafficTask:
             self._rules_from = config, eject
         return self._rules
 
-    async def _drain(self, actions: Actions, views: Servers) -> None:
+    async def _drain(self, actions: Actions) -> None:
         # The watchdog comes first, so that gossip-lb may die at any moment.
-        returning = {event.server for event in actions.events if event.change is not Change.SUPERSEDED}
+        returning = {event.server for event in actions.events if event.is_return}
         await self._watchdog.send_heartbeat([str(name) for name in returning.union(actions.ejected)])
         self._exclude(Cause.EJECTED, actions.ejected)
         self._exclude(Cause.UNRESPONSIVE, actions.hung)
         for event in actions.events:
             _log(event)
-        for name, seconds in actions.hangs.items():
-            extra: dict[str, object] = {"event": "lb.silent", "server": str(name)}
-            if seconds is None:
-                log.warning("silent server answers again", extra=extra)
-            else:
-                extra |= {"requests": views[name].requests, "for": Seconds(seconds)}
-                log.warning("server and agent are silent: others get the requests", extra=extra)
 
     def _exclude(self, cause: Cause, servers: Mapping[ServerName, ServerKey]) -> None:
         subjects = dict.fromkeys(servers.values())
@@ -148,11 +144,19 @@ async def _probe(agent: Agent, probes: Probes) -> ProbeResults:
     )
 
 
-def _log(event: EjectionEvent) -> None:
-    extra: dict[str, object] = {"event": "lb.eject", "server": str(event.server), "reason": str(event.change)}
-    if event.ejection is None:
-        log.info("ejection ended", extra=extra)
+def _log(event: Event) -> None:
+    hang: dict[str, object] = {"event": "lb.silent", "server": str(event.server)}
+    ejection = hang | {"event": "lb.eject", "reason": str(event.change)}
+    if event.before is State.EJECTED:
+        log.info("ejection ended", extra=ejection)
+    if event.before is State.HUNG and event.change is Change.RESPONDS:
+        log.warning("silent server answers again", extra=hang)
+    if event.evidence is None:
         return
-    own, peers = event.ejection.own, event.ejection.peers
-    extra |= {"failed": f"{own.failed}/{own.total}", "others_failed": f"{peers.failed}/{peers.total}"}
-    log.warning("server ejected", extra=extra | {"for": Seconds(event.ejection.duration)})
+    own, peers = event.evidence.own, event.evidence.peers
+    if event.after is State.HUNG:
+        hang |= {"requests": own.total, "for": Seconds(trio.current_time() - event.evidence.since)}
+        log.warning("server and agent are silent: others get the requests", extra=hang)
+    else:
+        ejection |= {"failed": f"{own.failed}/{own.total}", "others_failed": f"{peers.failed}/{peers.total}"}
+        log.warning("server ejected", extra=ejection | {"for": Seconds(event.duration)})

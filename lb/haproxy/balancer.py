@@ -99,7 +99,7 @@ class HAProxyBalancer:
         After maintenance, a promoted replica would first have to pass ``rise`` checks.
         """
         proxy = self._config.proxies.get(backend) if self._config else None
-        return proxy is not None and _may_select_primary(proxy) and not _has_persistence(proxy)
+        return proxy is not None and _may_select_primary(proxy) and not has_persistence(proxy)
 
     def _may_abort_requests(self, backend: str) -> bool:
         """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""
@@ -253,9 +253,13 @@ def _may_select_primary(proxy: Proxy) -> bool:
     return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
 
 
-def _has_persistence(proxy: Proxy) -> bool:
-    """Return whether a rule of a TCP service can send new connections to a drained server."""
-    rules = (line for line in proxy.effective_lines if line.words[0] in ("stick", "persist", "use-server"))
+def has_persistence(proxy: Proxy) -> bool:
+    """Return whether a rule of `proxy` ties clients to a server, even while that server is drained."""
+    rules = (
+        line
+        for line in proxy.effective_lines
+        if line.words[0] in ("cookie", "stick", "persist", "use-server")
+    )
     return any(" ".join(line.words) != use_server_rule(proxy.section.name) for line in rules)
 
 

@@ -23,6 +23,7 @@ from msgspec.structs import astuple, replace
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
 from lb.policy.view import (
+    NO_RESPONSES,
     AttemptCounters,
     BackendView,
     Responses,
@@ -61,6 +62,9 @@ class _Open(Struct, frozen=True, gc=False):
     tunnels: int = 0  # WebSockets, which may end with an abort
 
 
+_NOTHING_OPEN = _Open()
+
+
 class _Bucket(Struct, frozen=True, gc=False):
     at: float
     responses: Responses
@@ -86,7 +90,7 @@ class ErrorRates:
         if view.identity != previous.identity:
             previous, self._open = WorkerView(), {}
         for subject, increase in self._received(previous, view):
-            if increase != Responses():
+            if increase != NO_RESPONSES:
                 self._add(subject, increase, view.taken_at)
         for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
             del self._totals[subject], self._buckets[subject]
@@ -99,12 +103,12 @@ class ErrorRates:
 
     def total(self, subject: Subject) -> Responses:
         """Return all responses so far. For those since some moment, subtract the total of that moment."""
-        return self._totals.get(subject, Responses())
+        return self._totals.get(subject, NO_RESPONSES)
 
     def recent(self, subject: Subject, now: float, window: float = WINDOW) -> Responses:
-        """Return the responses of the last `window` seconds, which is at most `WINDOW`."""
+        """Return the responses of the last `window` seconds. Only `WINDOW` seconds of traffic are stored."""
         buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
-        recent = sum((each.responses for each in buckets if each.at > now - window), Responses())
+        recent = sum((each.responses for each in buckets if each.at > now - window), NO_RESPONSES)
         # The header of a truncated response may be older than the window.
         return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
 
@@ -114,7 +118,7 @@ class ErrorRates:
         A server that is being judged gets credit for them. Failures often end sooner than successes, so a
         server that has just begun to serve long polls would otherwise seem to fail all of them.
         """
-        return self._open.get(server, _Open()).waiting
+        return self._open.get(server, _NOTHING_OPEN).waiting
 
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
@@ -137,16 +141,16 @@ class ErrorRates:
         ends: dict[str, list[_Ends]] = defaultdict(list)
         for name, server in after.servers.items():
             previous = before.servers.get(name, _NEW_SERVER)
-            if _counters(server) == _counters(previous):
+            if server is previous or _counters(server) == _counters(previous):
                 continue
             if server.attempts.started < previous.attempts.started or (server.responses or 0) < (
                 previous.responses or 0
             ):
-                previous, self._open[name] = _NEW_SERVER, _Open()  # the counters have started again
+                previous, self._open[name] = _NEW_SERVER, _NOTHING_OPEN  # the counters have started again
             if server.responses is None:
                 continue
             closed = backends.get(name.backend, BackendView()).unanswered
-            ended = _ends(previous, server, self._open.get(name, _Open()), closed)
+            ended = _ends(previous, server, self._open.get(name, _NOTHING_OPEN), closed)
             self._open[name] = ended.still_open
             ends[name.backend].append(ended)
             yield name, ended.responses
@@ -182,11 +186,15 @@ def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:
 
 def _ends(before: ServerView, after: ServerView, was_open: _Open, closed: int) -> _Ends:
     """Return how a server's attempts have ended. `closed` is the increase of `BackendView.unanswered`."""
-    pairs = zip(astuple(after.attempts), astuple(before.attempts), strict=True)
-    new = AttemptCounters(*(max(0, now - earlier) for now, earlier in pairs))
     headers = (after.responses or 0) - (before.responses or 0)
     errors = max(0, after.errors - before.errors)
+    counters, earlier = astuple(after.attempts), astuple(before.attempts)
+    if counters[1:] == earlier[1:] and not closed and not was_open.tunnels:
+        # The usual case, for speed: only `started` has changed, so each attempt has a header or still waits.
+        waiting = max(0, was_open.waiting + after.attempts.started - before.attempts.started - headers)
+        return _Ends(Responses(headers, errors), 0, 0, _Open(min(waiting, after.requests)))
 
+    new = AttemptCounters(*(max(0, now - then) for now, then in zip(counters, earlier, strict=True)))
     without_header = max(0, was_open.waiting + new.started - headers - new.retried)
     at_least = (new.faults - new.server_aborts - new.retried + 1) // 2
     at_most = new.faults + new.client_aborts + closed

@@ -48,12 +48,15 @@ class Traffic(StrEnum):
     @property
     def gets_requests(self) -> bool:
         """Whether load balancing chooses the server for new requests."""
-        return self in (Traffic.ACTIVE, Traffic.BACKUP)
+        return self in _GETS_REQUESTS
 
     @property
     def is_usable(self) -> bool:
         """Whether the server gets requests, or would as soon as the other servers are drained."""
         return self.gets_requests or self is Traffic.STANDBY
+
+
+_GETS_REQUESTS = frozenset((Traffic.ACTIVE, Traffic.BACKUP))
 
 
 class CheckState(Enum):
@@ -199,6 +202,9 @@ class Responses(Struct, frozen=True, gc=False):
         """All attempts, and those that did not end well."""
         without_response = self.retried + self.abandoned
         return Attempts(self.total + without_response, min(self.errors, self.total) + without_response)
+
+
+NO_RESPONSES = Responses()
 
 
 class BackendView(Struct, frozen=True, gc=False):

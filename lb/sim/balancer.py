@@ -30,6 +30,7 @@ from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrati
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
+from lb.policy.traffic.states import State
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
@@ -50,7 +51,7 @@ if TYPE_CHECKING:
     from lb.policy.decision import PlanStep
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
-    from lb.policy.traffic.ejection import EjectionEvent
+    from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import SocketAddress
@@ -181,10 +182,10 @@ class SimulatedBalancer:
         if self.reconciler.observe(effects, self._local_time(host)):
             self.wake_soon()
 
-    def _note_ejection(self, event: EjectionEvent) -> None:
-        verb = "ejects" if event.ejection else "ends the ejection of"
+    def _note_ejection(self, event: Event) -> None:
+        verb = "ejects" if event.after is State.EJECTED else "ends the ejection of"
         self._log.append(f"{self._cluster.now:9.3f}  {self._host.name} {verb} {event.server}: {event.change}")
-        self.ejections += event.ejection is not None
+        self.ejections += event.after is State.EJECTED
         self.wake_soon()
 
     def _respond(self, response: PendingResponse) -> None:

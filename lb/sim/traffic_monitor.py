@@ -18,6 +18,7 @@ from lb.policy.rotation import Cause
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
+from lb.policy.traffic.states import State
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
     from lb.policy.reconciler import Reconciler
-    from lb.policy.traffic.ejection import EjectionEvent
+    from lb.policy.traffic.states import Event
     from lb.policy.view import Servers
     from lb.sim.haproxy import SimulatedHAProxy
 
@@ -42,7 +43,7 @@ class TrafficMonitor:
         host: Host,
         policy: Reconciler,
         haproxy: SimulatedHAProxy,
-        on_ejection: Callable[[EjectionEvent], None],
+        on_ejection: Callable[[Event], None],
     ) -> None:
         self.error_rates = ErrorRates()
         self.history = ReleaseHistory()
@@ -83,7 +84,7 @@ class TrafficMonitor:
         assert self._node is not None, "a load balancer without an agent"
         self._judge.observe(servers, self._policy.snapshot, self._rules, Membership.of(self._node), self.now)
         actions = self._judge.decide(ProbeResults())
-        events = actions.events
+        events = [event for event in actions.events if State.EJECTED in (event.before, event.after)]
         if events:
             self._policy.exclude(Cause.EJECTED, ((key, None) for key in actions.ejected.values()))
         for event in events:

@@ -11,10 +11,11 @@ from msgspec import Struct
 from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
 from gossip.phrases import counted, listed
 from lb.policy.error_rate import WINDOW, is_failing
+from lb.policy.traffic.findings import NO_FINDINGS, Findings, Kept
 from lb.policy.view import CheckState, Responses, Traffic
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence, Set
+    from collections.abc import Iterable, Mapping, Sequence, Set
 
     from lb.policy.error_rate import ErrorRates
     from lb.policy.view import ServerName, Servers, ServerView, WorkerView
@@ -31,6 +32,16 @@ RECOVERED_SHARE, HYSTERESIS_TIME = 0.01, 60.0
 Otherwise, an error rate near the threshold would change the severity every few seconds.
 """
 SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
+KEPT_BECAUSE = {
+    Kept.OFF: "ejection is off for it",
+    Kept.AFFINITY: "clients are tied to it, and it may still serve some of them",
+    Kept.WARMING_UP: "it is new, and may be warming up",
+    Kept.OVERLOAD: "the other servers cannot carry its load",
+    Kept.NO_GAIN: "the other servers failed requests while it was ejected",
+    Kept.NEEDED: "too few servers would remain",
+    Kept.LIMIT: "other ejections use up max_unavailable",
+    Kept.NO_EVIDENCE: "nothing shows that the other servers would do better",
+}
 
 
 class BackendHealth(Struct, frozen=True):
@@ -43,6 +54,8 @@ class BackendHealth(Struct, frozen=True):
         recent: the responses that clients have received recently. None for a TCP service.
         is_failing: whether a clear share of the backend's recent requests has failed.
         failing: the servers that are ejected, clearly worse than the others or mostly fail, sorted by name.
+        kept: why each failing server that gets requests is not ejected.
+        excess_delay: the seconds that requests wait longer than usual, or 0 if that is no overload.
         fail_alike: whether there are several servers, and all have the same fault.
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
@@ -59,6 +72,8 @@ class BackendHealth(Struct, frozen=True):
     is_failing: bool
     failing: tuple[str, ...]
     ejected: tuple[str, ...]
+    kept: Mapping[str, Kept]
+    excess_delay: float
     fail_alike: bool
     is_on_backup: bool
     is_in_maintenance: bool
@@ -75,6 +90,11 @@ class BackendHealth(Struct, frozen=True):
         return not self.serving and not self.is_in_maintenance
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether requests queue on most servers, or would if a failing server were ejected."""
+        return self.excess_delay > 0 or Kept.OVERLOAD in self.kept.values()
+
+    @property
     def line(self) -> HealthLine:
         """The backend's severity, and a text such as "api: 0 of 2 servers healthy". The first rule wins."""
         count = _count_text(self.healthy, self.servers, self.drained)
@@ -87,14 +107,20 @@ class BackendHealth(Struct, frozen=True):
             (self.ejected, Severity.WARNING, f"{count}, {self._ejected_text()}"),
             (self.failing, Severity.WARNING, self._error_text()),
             (self.slow, Severity.WARNING, f"the health check times out at {counted(self.slow, 'server')}"),
+            (self.excess_delay, Severity.WARNING, count),
             (self.is_on_backup, Severity.WARNING, f"{count}, only backups in use"),
             (self.has_only_redirects, Severity.WARNING, f"{count}, but the health check gets only redirects"),
             (self.down, Severity.WARNING, count),
         )
         for applies, severity, text in rules:
             if applies:
-                return HealthLine(severity, f"{self.name}: {text}")
+                return HealthLine(severity, f"{self.name}: {text}{self._overload_text()}")
         return HealthLine(Severity.OK, f"{self.name}: {count}")
+
+    def _overload_text(self) -> str:
+        if self.excess_delay:
+            return f" (overloaded: requests wait {self.excess_delay:.0f} s longer than usual)"
+        return " (not ejected, because the other servers would be overloaded)" if self.is_overloaded else ""
 
     def _ejected_text(self) -> str:
         return f"{named(self.ejected)} ejected for failing requests" if self.ejected else ""
@@ -131,6 +157,7 @@ class BackendJudge:
         in_maintenance: Set[str],
         now: float,
         ejected: Set[ServerName] = frozenset(),
+        findings: Findings = NO_FINDINGS,
     ) -> list[BackendHealth]:
         """Return the health of the backends `names`, worst first."""
         self._maintenance_seen |= dict.fromkeys(in_maintenance, now)
@@ -142,6 +169,7 @@ class BackendJudge:
                 name,
                 servers[name],
                 ejected & servers[name].keys(),
+                findings,
                 now,
                 is_http=name in view.backends,
                 is_in_maintenance=name in in_maintenance,
@@ -155,6 +183,7 @@ class BackendJudge:
         name: str,
         servers: Servers,
         ejected: Set[ServerName],
+        findings: Findings,
         now: float,
         *,
         is_http: bool,
@@ -179,6 +208,11 @@ class BackendJudge:
             is_failing=is_failing_now,
             failing=tuple(sorted(each.server for each in failing)),
             ejected=tuple(sorted(each.server for each in ejected)),
+            kept={
+                each.server: findings.kept.get(each, Kept.NO_EVIDENCE)
+                for each in sorted(serving.keys() & failing - ejected)
+            },
+            excess_delay=findings.overloaded.get(name, 0.0),
             fail_alike=(is_failing_now or not serving) and self._fail_alike(servers, failing, now),
             is_on_backup=states[Traffic.BACKUP] > 0,
             is_in_maintenance=is_in_maintenance,

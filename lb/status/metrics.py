@@ -34,7 +34,7 @@ _STATUS_LABELS = {Traffic.DOWN: "DOWN", Traffic.DRAINED: "DRAIN", Traffic.MAINTE
 
 
 def backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
-    """Return the metrics that have one series for each backend."""
+    """Return the metrics of each backend."""
 
     def gauge(name: str, text: str, value: Callable[[BackendHealth], float]) -> Family:
         return Family(
@@ -73,11 +73,23 @@ def backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
             lambda each: len(each.ejected),
         ),
         gauge(
+            "backend_overloaded", "1 while the servers lack capacity.", lambda each: int(each.is_overloaded)
+        ),
+        _kept_servers(backends),
+        gauge(
             "backend_maintenance",
             "1 while the backend is in maintenance.",
             lambda each: int(each.is_in_maintenance),
         ),
     ]
+
+
+def _kept_servers(backends: Sequence[BackendHealth]) -> Family:
+    counts = Counter[tuple[str, ...]](
+        (each.name, reason.value) for each in backends for reason in each.kept.values()
+    )
+    text = "Failing servers that are not ejected, by the reason."
+    return Family("gossip_lb_backend_kept_servers", "gauge", text, counts, ("backend", "reason"))
 
 
 def server_metrics(servers: Servers, backends: Set[str], rates: ErrorRates, now: float) -> list[Family]:

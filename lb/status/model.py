@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 
 from gossip.drain.health_query import Severity
 from gossip.drain.holds import Kind, Phase
+from lb.policy.traffic.findings import Kept
 
 
 def _one_of(*values: str) -> Meta:
@@ -50,6 +51,10 @@ class BackendRow(Struct, frozen=True, kw_only=True):
     is_failing: Annotated[bool, _doc("Recent errors have reached 5% of the responses")] = False
     failing_servers: tuple[str, ...] = ()
     ejected_servers: tuple[str, ...] = ()
+    kept_servers: Annotated[
+        Mapping[str, Annotated[str, _one_of(*Kept)]], _doc("Why each failing server is not ejected")
+    ] = {}
+    is_overloaded: Annotated[bool, _doc("Requests queue, or would without a failing server")] = False
     failing_since: Time | None = None
     is_tcp: bool = False
     is_in_maintenance: Annotated[bool, _doc("Clients get the maintenance page")] = False

@@ -39,6 +39,7 @@ from lb.offload import offload
 from lb.policy.decision import PolicyPhase
 from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
+from lb.policy.traffic.findings import Findings
 from lb.policy.view import WorkerView
 from lb.status.backends import BackendHealth, BackendJudge, headline, named
 from lb.status.certificates import certificate_metrics, certificate_report, certificate_warnings
@@ -97,6 +98,7 @@ class StatusSources(NamedTuple):
     drifted: Callable[[], Mapping[str, float]]  # load balancers with another server list, and since when
     failed_balancers: Callable[[], Sequence[str]]
     failover_blocker: Callable[[], str | None]  # why requests at a hung host cannot be retried
+    findings: Callable[[], Findings]  # of the judge of traffic
     advice: Callable[[], str]  # how to improve the configuration
     in_maintenance: Callable[[], Set[str]]  # the backends for which HAProxy sends the maintenance page
     routes: Callable[[], Mapping[str, str]]  # the backend of each route
@@ -121,6 +123,7 @@ class StatusReporter:
         self._queries = agent.queries
         self._holds = agent.cases.holds
         self._dashboard = agent.site
+        self._agent = agent
         self._controller = controller
         self._applier = applier
         self._observer = observer
@@ -243,6 +246,7 @@ class StatusReporter:
         if phase_problem := _PHASE_PROBLEMS.get(self._controller.decisions.state.phase):
             texts.append(phase_problem)
         texts += [f"{name} has a different server list" for name in sorted(self._sources.drifted())]
+        texts += [fault.seen for fault in self._agent.network.summary()]
         certificates = self._certificates()
         return [HealthLine(Severity.WARNING, text) for text in texts] + (
             certificate_warnings(certificates) if certificates else []
@@ -272,6 +276,8 @@ class StatusReporter:
             is_failing=backend.is_failing,
             failing_servers=backend.failing,
             ejected_servers=backend.ejected,
+            kept_servers={name: reason.value for name, reason in backend.kept.items()},
+            is_overloaded=backend.is_overloaded,
             failing_since=None if since is None or severity is Severity.OK else clock.moment(since),
             is_tcp=backend.recent is None and backend.servers > 0,
             is_in_maintenance=backend.is_in_maintenance,
@@ -368,7 +374,14 @@ class StatusReporter:
         keys = {key for key, cause in decisions.draining.items() if cause is Cause.EJECTED}
         ejected = {server.full_name for server in decisions.plan.select(keys)}
         backends = await offload(
-            len(view.servers), self._judge.health, names, view, in_maintenance, trio.current_time(), ejected
+            len(view.servers),
+            self._judge.health,
+            names,
+            view,
+            in_maintenance,
+            trio.current_time(),
+            ejected,
+            self._sources.findings(),
         )
         retired = self._sources.retired()
         return [each for each in backends if each.name not in retired or each.serving or each.is_failing]

@@ -16,7 +16,7 @@ from lb.policy.plan import Server
 from lb.policy.rotation import Cause
 from lb.policy.rules import WaitReason
 from lb.policy.view import FULL_WEIGHT, Responses, ServerName, Traffic
-from lb.status.backends import error_ratio, shares
+from lb.status.backends import KEPT_BECAUSE, error_ratio, shares
 from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
 
@@ -66,6 +66,7 @@ class ServerRows:
         self._shares = shares(servers)
         self._rates = rates
         self._failing = {ServerName(each.name, server) for each in backends for server in each.failing}
+        self._kept = {each.name: each.kept for each in backends}
         self._now = now
         self._clock = WallClock(now, time.time())
         self._notes: dict[ServerKey, list[Note]] = defaultdict(list)
@@ -158,6 +159,8 @@ class ServerRows:
             details.append(failure_text(view) or "waiting for a health check")
         elif view is not None and view.check.has_timed_out and view.is_usable:
             details.append("busy: its health check times out, but it is kept in rotation")
+        if reason := self._kept.get(server.backend, {}).get(server.name):
+            details.append(f"not ejected, because {KEPT_BECAUSE[reason]}")
         exclusions = self._decisions.exclusions(server.key)
         causes = phrases(exclusions, server.member)
         if view is not None and view.is_drained and server.host:

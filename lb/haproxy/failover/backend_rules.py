@@ -3,10 +3,14 @@
 import re
 from collections.abc import Mapping
 
+from lb.haproxy.balancer import has_persistence
 from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.resilience_defaults import forbids_failover
-from lb.policy.traffic.inputs import BackendRules
+from lb.policy.traffic.inputs import Affinity, BackendRules
 
+_UNHASHED = ("roundrobin", "static-rr", "leastconn", "first", "random")
+"""The algorithms of ``balance`` that ignore the request and its client."""
 _STATE_FETCH = re.compile(r"\b(?:nbsrv\b(?:\(([^)]*))?|srv_is_up\((?:([^/)]*)/)?)")
 """Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
 
@@ -18,12 +22,23 @@ def read_rules(config: ParsedConfig | None, eject: Mapping[str, bool | None]) ->
     rules = {}
     for name, setting in eject.items():
         proxy = proxies.get(name)
+        affinity = affinity_of(proxy) if proxy else Affinity.NONE
         rules[name] = BackendRules(
-            may_eject=setting is not False,
+            may_eject=affinity is not Affinity.HASH if setting is None else setting,
+            affinity=affinity,
             retries_elsewhere=proxy is None or not forbids_failover(proxy),
             has_own_fallback=name in with_fallback,
         )
     return rules
+
+
+def affinity_of(proxy: Proxy) -> Affinity:
+    """Return what ties the requests of `proxy` to its servers."""
+    balance = proxy.find("balance")
+    algorithm = "".join(balance.words[1:2]) if balance else ""
+    if algorithm and not algorithm.startswith(_UNHASHED):
+        return Affinity.HASH
+    return Affinity.SESSION if has_persistence(proxy) else Affinity.NONE
 
 
 def backends_with_own_fallback(config: ParsedConfig) -> set[str]:

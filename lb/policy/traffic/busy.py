@@ -9,6 +9,9 @@ server of a backend except the last ones:
   DOWN after several failed checks in a row, so that count is reset after each timeout.
 - If the backend has no server in rotation, its servers that are DOWN after a timeout return.
 
+Waiting helps only if the servers catch up. If they respond and their queues still grow, all requests would
+soon be late. HAProxy may then mark them DOWN, which sheds the excess load.
+
 Any other result means that the server cannot serve: a refused connection, a wrong HTTP status, or a
 connection that times out. A server counts as busy only if it passed its last check that did not time out.
 
@@ -17,35 +20,63 @@ and a server that does not respond may have lost that role. Nor does it apply to
 the operator's rules test, as in ``use_backend spare if { nbsrv(web) eq 0 }``: those rules are the fallback.
 """
 
-from lb.policy.view import CheckState, ServerName, Servers, ServerView
+from dataclasses import dataclass
+
+from lb.policy.traffic.inputs import Membership
+from lb.policy.traffic.queues import MIN_WAITING
+from lb.policy.traffic.roster import Backend
+from lb.policy.traffic.states import Record
+from lb.policy.view import CheckState, ServerName, ServerView
+
+MIN_RESPONSES = 20
+"""Servers that have sent fewer responses since a check timed out may be blocked by a few slow requests."""
+MAX_GROWTH = 1.1
+"""The factor by which the waiting requests of responding servers may grow after a check has timed out."""
+EPISODE_GAP = 60.0
+"""Seconds without a check that times out, after which a backend's growing queues are forgotten."""
+
+
+@dataclass(slots=True)
+class _Episode:
+    """A time in which the checks of one backend time out."""
+
+    seen_at: float
+    at_first: int  # the waiting requests
+    served_before: int
+    most: int = 0
+    is_falling_behind: bool = False
+
+    def update(self, waiting: int, served: int, now: float) -> None:
+        is_responding = served - self.served_before >= MIN_RESPONSES
+        if is_responding and waiting > max(self.most, MAX_GROWTH * self.at_first + MIN_WAITING):
+            self.is_falling_behind = True
+        self.seen_at, self.most = now, max(self.most, waiting)
 
 
 class BusyServers:
-    """Finds the busy servers in successive samples of the load balancer's servers."""
+    """Finds the busy servers in successive polls."""
 
     def __init__(self) -> None:
-        self._passed: set[ServerName] = set()  # have passed their last check that did not time out
+        self._episodes: dict[str, _Episode] = {}
 
-    def to_keep_up(self, servers: Servers) -> list[ServerName]:
-        """Record a sample, and return the servers to mark UP now."""
-        self._passed = {name for name, each in servers.items() if self._has_passed(name, each)}
-        busy = {name: each for name, each in servers.items() if _is_only_slow(each) and name in self._passed}
-        if not busy:
+    def to_keep_up(self, backend: Backend, membership: Membership, now: float) -> list[ServerName]:
+        """Take a poll of `backend`, and return the servers to mark UP now."""
+        busy = [each for each in backend.troubled if _is_busy(each, membership)]
+        if not busy or backend.rules.has_own_fallback:
             return []
-        with_usable = {name.backend for name, each in servers.items() if each.is_usable}
-        with_healthy = {name.backend for name, each in servers.items() if is_substitute(each)}
-        about_to_leave = [name for name, each in busy.items() if each.is_usable and each.check.is_changing]
-        down = [name for name, each in busy.items() if each.is_down]
-        return [
-            *(name for name in about_to_leave if name.backend not in with_healthy),
-            *(name for name in down if name.backend not in with_usable),
-        ]
+        if any(is_substitute(each.view) for each in backend.records) or self._is_falling_behind(backend, now):
+            return []
+        if any(each.view.is_usable for each in backend.records):
+            return [each.name for each in busy if each.view.is_usable and each.view.check.is_changing]
+        return [each.name for each in busy if each.view.is_down]
 
-    def _has_passed(self, name: ServerName, server: ServerView) -> bool:
-        # After a reload, the new worker has no result yet.
-        if server.check.state in (CheckState.SLOW, CheckState.PENDING):
-            return name in self._passed
-        return server.check.state is CheckState.PASSED
+    def _is_falling_behind(self, backend: Backend, now: float) -> bool:
+        waiting = sum(each.waiting for each in backend.records)
+        episode = self._episodes.get(backend.name)
+        if episode is None or now >= episode.seen_at + EPISODE_GAP:
+            episode = self._episodes[backend.name] = _Episode(now, waiting, backend.served)
+        episode.update(waiting, backend.served, now)
+        return episode.is_falling_behind
 
 
 def is_substitute(server: ServerView) -> bool:
@@ -53,7 +84,10 @@ def is_substitute(server: ServerView) -> bool:
     return server.is_usable and server.check.state in (CheckState.PASSED, CheckState.NONE)
 
 
-def _is_only_slow(server: ServerView) -> bool:
-    if server.check.state is not CheckState.SLOW or not server.is_http:
+def _is_busy(record: Record, membership: Membership) -> bool:
+    view = record.view
+    if view.check.state is not CheckState.SLOW or not view.is_http or not record.has_passed_check:
         return False
-    return not (server.check.is_agent_down or server.is_excluded)
+    if view.check.is_agent_down or view.is_excluded:
+        return False
+    return record.planned is not None and not membership.has_failed(record.planned.member)

@@ -1,348 +1,184 @@
-"""Decides which servers are ejected because they are clearly worse than their peers. No I/O.
+"""Decides when a failing server is ejected, and when it returns.
 
-**Evidence.** A server's first failed attempt starts a *tally* of its attempts and of its peers' attempts. The
-tally is dropped as soon as the server is about as good as its peers. Unlike a time window, a tally is not
-diluted by the good time before the fault, and it grows as long as a site with little traffic needs.
-`gossip.drain.comparison` judges the tally.
+**An ejection is an experiment: it lasts only while the backend as a whole does better.** A broken server's
+fast errors shed load that its peers may be unable to carry. The server therefore returns as soon as requests
+queue on the peers, or the peers fail in its place. The experiment is repeated after `SPARE_BACKOFF`, once the
+queues have emptied. An ejection that helps ends after `BACKOFF`, to see whether the server works again.
 
-A hung server fails no attempt until a timeout expires. A second tally therefore runs while a server has
-requests and serves none. If the requests pile up only on that server, they count as failed after `HANG_TIME`.
-
-**Limits.** Ejected hosts and deploying hosts together stay within ``max_unavailable``. At least
-``min_servers`` servers, and at least half of the servers, stay in rotation.
-
-**Return.** An ejected server is tried again after `BACKOFF`. It returns earlier if the backend needs it, if
-its peers begin to fail as well, or if it was only slow. A deploy, a drain or a failed health check takes over
-from the ejection.
-
-A server that serves most of its requests still adds capacity. It therefore also returns if the requests pile
-up on its peers, or if other hosts have since used up the limits.
+`lb.policy.traffic.evidence` finds the failing servers. `Kept` lists the reasons not to eject one.
 """
 
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
-from statistics import median_low
-from typing import NamedTuple
-
-from msgspec import Struct
+from collections.abc import Iterator
+from functools import cached_property
 
 from gossip.backoff import Backoff
-from gossip.drain.comparison import DEFAULT_CONFIDENCE, NO_ATTEMPTS, Attempts, Confidence, is_clearly_worse
-from gossip.drain.holds import Kind
-from lb.policy.error_rate import ErrorRates
-from lb.policy.plan import Server, ServerKey
-from lb.policy.rotation import Cause
 from lb.policy.snapshot import PolicySnapshot
-from lb.policy.view import Responses, ServerName, Servers, ServerView, Traffic
+from lb.policy.traffic.evidence import CONFIDENCE, SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
+from lb.policy.traffic.findings import Kept
+from lb.policy.traffic.inputs import Affinity
+from lb.policy.traffic.roster import Backend
+from lb.policy.traffic.states import Change, Event, Evidence, Experiment, Record, State
+from lb.policy.view import ServerName
 
 BACKOFF = Backoff(10.0, 60.0)
 """Seconds for which a server stays out. Each retry of a broken server fails a few requests."""
-PROBATION_TIME = 60.0
-"""Seconds after a retry in which less evidence ejects the server again, and its backoff grows."""
-CONFIDENCE = Confidence(1e-8, 5)
-"""For the first ejection. Every server is judged five times a second, all day."""
-MIN_EXCESS = 0.05
-"""A tally is dropped unless the server's failure rate exceeds that of its peers by this much."""
-MIN_FAILING_TIME = 0.5
-"""Seconds for which the failures must go on. A worker that crashes fails its requests all at once."""
-HANG_TIME, PROBATION_HANG_TIME = 5.0, 1.0
-"""Seconds without a good response after which a server may count as hung."""
-COLD_HANG_TIME = 20.0
-"""Seconds after which a server that has never served may count as hung. It may be warming up."""
-SPARE_TIME = 300.0
-"""Seconds for which an ejection that has not helped is not repeated, unless the server gets much worse."""
-TALLY_TIME, TALLY_FAILURES = 10.0, 100
-"""A tally that is this old and this large starts again, so that it shows when the server gets worse."""
-MIN_WAITING = 10
-"""A backend is assumed to cope with this many waiting requests."""
-PILE_UP_FACTOR = 4
-"""A hung server has this many times the waiting requests of its peers. Long polls wait on all servers."""
-PEER_WINDOW = 2.0
-"""Seconds of the peers' responses with which an ejected server is compared."""
+SPARE_BACKOFF = Backoff(2.0, 40.0)
+"""Seconds until an ejection that has not helped is repeated. The first may have met only a short pause."""
+PROBATION_TIME, SLOW_TIME = 60.0, 300.0
+"""Seconds that `State.PROBATION` and `State.SLOW` last."""
+MAX_DELAY_TO_BEGIN, MAX_DELAY = 0.3, 0.7
+"""Seconds of unusual delay on the peers above which no ejection begins, and above which an ejection ends."""
+IGNORED_PEERS = 0.1
+"""This share of the peers may have any delay. In a large backend, some server always pauses."""
+MAX_EXTRA_FAILURES = 5
+"""An ejection ends when the peers have failed this many requests more than `Experiment.tolerated` allows."""
+MIN_PEER_RESPONSES = 20
+"""With affinity, the average peer must have served this many requests since the server's last success."""
+MIN_WARMING = 0.1
+"""A warm-up is repeated if it has lowered the failure rate by this much."""
+
+_SPARED_FOR = {Change.WARM_UP: Kept.WARMING_UP, Change.SHARED: Kept.NO_GAIN, Change.OVERLOAD: Kept.OVERLOAD}
 
 
-class Change(StrEnum):
-    """Why an ejection has begun or ended. The values appear in the log."""
+class EjectionRound:
+    """The decisions about one backend after one poll. `kept` has the failing servers that stay in use."""
 
-    FAILS = "it fails more requests than the other servers"
-    HANGS = "it responds to no request, unlike the other servers"
-    RETRY = "it is tried again"
-    NEEDED = "the backend has too few other servers"
-    SHARED = "the other servers fail too"
-    OVERLOAD = "requests pile up on the other servers"
-    RESPONDS = "it has responded after all"
-    SUPERSEDED = "it is drained, down or removed, or ejection is off"
+    def __init__(self, backend: Backend, decisions: PolicySnapshot, now: float) -> None:
+        self.kept: dict[ServerName, Kept] = {}
+        self._backend = backend
+        self._decisions = decisions
+        self._now = now
+        self._ejected = {each: each.experiment for each in backend.troubled if each.experiment}
+        self._failing: dict[Record, Evidence] = {}
 
+    def run(self) -> Iterator[Event]:
+        """End and begin ejections."""
+        for record in self._backend.troubled:
+            if record.is_serving:
+                update_tallies(record, self._backend, self._now)
+            if self._now >= record.until and record.state is not State.EJECTED:
+                yield self._expire(record)
+        self._failing = find_evidence(self._backend, self._now)
+        for record, experiment in list(self._ejected.items()):
+            if change := self._reason_to_end(record, experiment):
+                yield self._end(record, experiment, change)
+        yield from self._begin_ejections()
+        if self._ejected or any(each.history.setbacks for each in self._failing):
+            for queue in filter(None, (each.queue for each in self._serving)):
+                queue.distrust()
 
-class Ejection(NamedTuple):
-    """An ejection, with its evidence. It lasts for at most `duration` seconds."""
+    def _begin_ejections(self) -> Iterator[Event]:
+        for record, evidence in sorted(self._failing.items(), key=lambda each: -each[1].own.failure_rate):
+            if reason := self._reason_to_keep(record, evidence):
+                self.kept[record.name] = reason
+            elif record.latest.failed or evidence.change is Change.SERVES_NOTHING:
+                yield self._begin(record, evidence)
 
-    change: Change
-    own: Attempts
-    peers: Attempts
-    since: float
-    duration: float
+    def _expire(self, record: Record) -> Event:
+        if record.state is not State.SPARED:
+            record.history.ejections = record.history.setbacks = 0
+            return record.apply(Change.EXPIRES, self._now)
+        if record.change is Change.WARM_UP:
+            record.history.drop_tallies()
+        return record.apply(Change.EXPIRES, self._now, PROBATION_TIME)
 
-    @property
-    def adds_capacity(self) -> bool:
-        """Whether the server served most of its requests, so that its peers may miss it."""
-        return not self.own.mostly_fail
+    def _reason_to_keep(self, record: Record, evidence: Evidence) -> Kept | None:
+        rules = self._backend.rules
+        if record.planned is None or not rules.may_eject:
+            return Kept.OFF
+        if rules.affinity is not Affinity.NONE and not self._serves_nothing(record, evidence):
+            return Kept.AFFINITY
+        if record.state is State.SPARED:
+            return _SPARED_FOR[record.change]
+        if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
+            return Kept.NEEDED
+        if _count_hosts([record, *self._ejected]) > self._max_hosts:
+            return Kept.LIMIT
+        return Kept.OVERLOAD if self._peer_delay > MAX_DELAY_TO_BEGIN else None
 
-
-class EjectionEvent(NamedTuple):
-    """The `ejection` of `server` has begun. If `ejection` is None, an ejection has ended."""
-
-    server: ServerName
-    change: Change
-    ejection: Ejection | None = None
-
-
-class _Tally(Struct, frozen=True, gc=False):
-    """The attempts of a server and of its peers since a moment."""
-
-    since: float
-    own: Attempts = NO_ATTEMPTS
-    peers: Attempts = NO_ATTEMPTS
-
-    def plus(self, own: Attempts, peers: Attempts) -> "_Tally":
-        return _Tally(self.since, self.own + own, self.peers + peers)
-
-
-@dataclass(slots=True)
-class _Record:
-    """What is known about one server."""
-
-    view: ServerView
-    total: Responses
-    key: ServerKey | None = None  # None if the server cannot be ejected, such as one of the operator's own
-    deploys: frozenset[str] = frozenset()  # those that had started when the record began
-    latest: Attempts = NO_ATTEMPTS  # since the previous view
-    waiting: int = 0  # requests without a response header
-    failures: _Tally | None = None
-    silence: _Tally | None = None
-    ejection: Ejection | None = None
-    retries: int = 0  # in a row
-    probation_until: float = 0.0
-    longest_silence: float = 0.0  # seconds, of the last ejection that ended with a response
-    spared_until: float = 0.0
-    is_warm: bool = False  # it has served a request
-    usual_waiting: int = 0  # the waiting requests of the whole backend when the server was ejected
-
-    def describes(self, key: ServerKey | None, deploys: frozenset[str], total: Responses) -> bool:
-        """Return whether the server is still the same. A deploy can replace it between two views."""
-        was_added_again = total.total < self.total.total
-        return key == self.key and deploys <= self.deploys and not was_added_again
-
-    @property
-    def is_serving(self) -> bool:
-        return self.ejection is None and self.view.traffic.gets_requests
-
-    @property
-    def has_succeeded(self) -> bool:
-        return self.latest.total > self.latest.failed
-
-
-class _Limits:
-    """How many servers of one backend may be ejected. It follows changes of the backend's `records`."""
-
-    def __init__(self, records: Mapping[ServerName, _Record], decisions: PolicySnapshot) -> None:
-        backend = next(iter(records)).backend
-        planned = [server for server in decisions.plan.servers if server.backend == backend]
-        self._records = records.values()
-        self._min_servers = decisions.min_servers
-        self._weighted = sum(server.weight > 0 for server in planned)
-        self._max_hosts = decisions.config.unavailable_limit(backend, len({each.member for each in planned}))
-        self._deploying = {server.member for server in planned if _started_deploys(server, decisions)}
-
-    def allows(self, member: str, ejection: Ejection) -> bool:
-        """Return whether one more server of `member` may be ejected."""
-        if len(self._unavailable() | {member}) > self._max_hosts:
-            return False
-        ejected = sum(record.ejection is not None for record in self._records)
-        return self._serving() - 1 >= max(ejected + 1, self._must_serve(ejection))
-
-    def needs_back(self, ejection: Ejection) -> bool:
-        """Return whether an ejected server must return, because other servers have left the rotation."""
-        if ejection.adds_capacity and len(self._unavailable()) > self._max_hosts:
+    def _serves_nothing(self, record: Record, evidence: Evidence) -> bool:
+        """Return whether all clients of the server fail, and not only one that sends many requests."""
+        if evidence.change is Change.SERVES_NOTHING:
             return True
-        return self._serving() < self._must_serve(ejection)
+        tally = record.history.only_failures
+        if tally is None or self._now < tally.since + SILENCE_TIME:
+            return False
+        return tally.peers.total - tally.peers.failed >= MIN_PEER_RESPONSES * (len(self._serving) - 1)
 
-    def _unavailable(self) -> set[str]:
-        return self._deploying | {each.key[0] for each in self._records if each.key and each.ejection}
+    def _begin(self, record: Record, evidence: Evidence) -> Event:
+        history = record.history
+        history.drop_tallies()
+        history.ejections += 1
+        served_before = history.served - (evidence.own.total - evidence.own.failed - record.waiting)
+        if history.ejections == 1 and served_before >= CONFIDENCE.min_failed:
+            history.cold_rate = 0.0
+        event = record.apply(evidence.change, self._now, BACKOFF.delay(history.ejections), evidence)
+        self._ejected[record] = record.experiment = Experiment(evidence)
+        self._serving.remove(record)
+        return event
 
-    def _serving(self) -> int:
-        return sum(record.is_serving for record in self._records)
+    def _reason_to_end(self, record: Record, experiment: Experiment) -> Change | None:
+        experiment.count(self._backend.latest)
+        was_silent = experiment.evidence.change is Change.SERVES_NOTHING
+        rules = (
+            (not self._backend.rules.may_eject, Change.SUPERSEDED),
+            (len(self._serving) < self._decisions.min_servers, Change.NEEDED),
+            (experiment.extra_failures > MAX_EXTRA_FAILURES, Change.SHARED),
+            (self._peer_delay > MAX_DELAY, Change.OVERLOAD),
+            (was_silent and record.has_served, Change.RESPONDS),
+        )
+        for applies, change in rules:
+            if applies:
+                return change
+        if self._now < record.until:
+            return None
+        return Change.WARM_UP if _may_be_cold(record, experiment.evidence) else Change.RETRY
 
-    def _must_serve(self, ejection: Ejection) -> float:
-        return max(self._min_servers, self._weighted / 2) if ejection.adds_capacity else self._min_servers
+    def _end(self, record: Record, experiment: Experiment, change: Change) -> Event:
+        history, duration = record.history, PROBATION_TIME
+        history.overdue = record.waiting
+        del self._ejected[record]
+        self._serving.append(record)
+        match change:
+            case Change.SUPERSEDED:
+                return record.apply(change, self._now)
+            case Change.SHARED | Change.OVERLOAD:
+                history.setbacks += 1
+                duration = SPARE_BACKOFF.delay(history.setbacks)
+            case Change.RESPONDS:
+                history.longest_silence, duration = self._now - experiment.evidence.since, SLOW_TIME
+            case Change.WARM_UP:
+                history.cold_rate, duration = experiment.evidence.own.failure_rate, WARM_UP_TIME
+            case _:
+                history.setbacks = 0
+        return record.apply(change, self._now, duration)
 
+    @cached_property
+    def _serving(self) -> list[Record]:
+        return self._backend.serving()
 
-class Ejector:
-    """Finds the servers to eject in successive views of the load balancer."""
+    @cached_property
+    def _max_hosts(self) -> int:
+        return self._decisions.config.unavailable_limit(
+            self._backend.name, _count_hosts(self._backend.records)
+        )
 
-    def __init__(self, rates: ErrorRates) -> None:
-        self._rates = rates
-        self._records: dict[ServerName, _Record] = {}
-
-    @property
-    def ejected(self) -> Mapping[ServerName, ServerKey]:
-        """The servers that should be out of rotation now."""
-        return {name: each.key for name, each in self._records.items() if each.key and each.ejection}
-
-    def update(
-        self, decisions: PolicySnapshot, servers: Servers, backends: Collection[str], now: float
-    ) -> list[EjectionEvent]:
-        """Take a view that the error rates have observed, and return the changes.
-
-        Only servers of `backends` are ejected.
-        """
-        ejected = [name for name, record in self._records.items() if record.ejection]
-        self._records = dict(self._read(decisions, servers, backends))
-        ended = (name for name in ejected if name not in self._records or not self._records[name].ejection)
-        events = [EjectionEvent(name, Change.SUPERSEDED) for name in ended]
-        by_backend: dict[str, dict[ServerName, _Record]] = defaultdict(dict)
-        for name, record in self._records.items():
-            by_backend[name.backend][name] = record
-        for records in by_backend.values():
-            _update_tallies([record for record in records.values() if record.is_serving], now)
-            events += self._end_ejections(records, decisions, now)
-            events += _begin_ejections(records, decisions, now)
-        return events
-
-    def _read(
-        self, decisions: PolicySnapshot, servers: Servers, backends: Collection[str]
-    ) -> Iterator[tuple[ServerName, _Record]]:
-        """Yield the records of the HTTP servers that are in rotation, or are out only for an ejection."""
-        planned = {server.full_name: server for server in decisions.plan.servers}
-        for name, view in servers.items():
-            if name.backend not in backends or view.responses is None:
-                continue
-            if view.traffic in (Traffic.DOWN, Traffic.MAINTENANCE):
-                continue
-            server = planned.get(name)
-            key = server.key if server else None
-            if key and any(each.cause is not Cause.EJECTED for each in decisions.causes.get(key, ())):
-                continue
-            total, record = self._rates.total(name), self._records.get(name)
-            deploys = _started_deploys(server, decisions) if server else frozenset()
-            if record is None or not record.describes(key, deploys, total):
-                record = _Record(view, total, key, deploys)
-            record.latest = (total - record.total).attempts
-            record.view, record.total, record.waiting = view, total, self._rates.waiting(name)
-            record.is_warm |= record.has_succeeded
-            yield name, record
-
-    def _end_ejections(
-        self, records: Mapping[ServerName, _Record], decisions: PolicySnapshot, now: float
-    ) -> Iterator[EjectionEvent]:
-        ejections = {name: record.ejection for name, record in records.items() if record.ejection}
-        if not ejections:
-            return
-        serving = [name for name, record in records.items() if record.is_serving]
-        peers = sum((self._rates.recent(name, now, PEER_WINDOW).attempts for name in serving), NO_ATTEMPTS)
-        waiting = sum(records[name].waiting for name in serving)
-        limits = _Limits(records, decisions)
-        for name, ejection in ejections.items():
-            record = records[name]
-            if limits.needs_back(ejection):
-                change = Change.NEEDED
-            elif _is_shared(ejection, peers):
-                change, record.spared_until = Change.SHARED, now + SPARE_TIME
-            elif ejection.adds_capacity and waiting > PILE_UP_FACTOR * max(record.usual_waiting, MIN_WAITING):
-                change, record.spared_until = Change.OVERLOAD, now + SPARE_TIME
-            elif ejection.change is Change.HANGS and record.has_succeeded:
-                record.longest_silence = _hang_time(record, ejection.since) + now - ejection.since
-                change, record.spared_until = Change.RESPONDS, now + SPARE_TIME
-            elif now >= ejection.since + ejection.duration:
-                change, record.probation_until = Change.RETRY, now + PROBATION_TIME
-            else:
-                continue
-            record.ejection = None
-            yield EjectionEvent(name, change)
+    @cached_property
+    def _peer_delay(self) -> float:
+        """The longest unusual delay on the working servers, in seconds."""
+        delays = sorted(
+            (each.excess_delay for each in self._serving if each not in self._failing), reverse=True
+        )
+        return delays[int(IGNORED_PEERS * len(delays))] if delays else 0.0
 
 
-def _is_shared(ejection: Ejection, peers: Attempts) -> bool:
-    """Return whether the `peers` have become worse since `ejection`, and are no better than its server."""
-    return is_clearly_worse(peers, ejection.peers) and not is_clearly_worse(ejection.own, peers)
+def _count_hosts(records: list[Record]) -> int:
+    return len({each.planned.member for each in records if each.planned})
 
 
-def _update_tallies(serving: Sequence[_Record], now: float) -> None:
-    of_all = sum((record.latest for record in serving), NO_ATTEMPTS)
-    for record in serving:
-        own = record.latest
-        if record.failures or own.failed:
-            tally = (record.failures or _Tally(now)).plus(own, of_all - own)
-            stands_out = tally.own.failure_rate >= tally.peers.failure_rate + MIN_EXCESS
-            is_full = tally.own.failed >= TALLY_FAILURES and now >= tally.since + TALLY_TIME
-            record.failures = tally if stands_out and not is_full else None
-        if record.waiting and not record.has_succeeded:
-            record.silence = (record.silence or _Tally(now)).plus(own, of_all - own)
-        else:
-            record.silence = None
-
-
-def _begin_ejections(
-    records: Mapping[ServerName, _Record], decisions: PolicySnapshot, now: float
-) -> Iterator[EjectionEvent]:
-    serving = {name: record for name, record in records.items() if record.is_serving}
-    loads = [record.waiting / max(record.view.weight, 1) for record in serving.values()]
-    waiting_per_weight = median_low(loads or [0.0])
-    candidates = []
-    for name, record in serving.items():
-        if record.key and (ejection := _judge(record, waiting_per_weight, now)):
-            candidates.append((name, record.key, ejection))
-    if not candidates:
-        return
-    limits, waiting = _Limits(records, decisions), sum(record.waiting for record in serving.values())
-    for name, (member, _, _), ejection in sorted(candidates, key=lambda each: -each[2].own.failure_rate):
-        if not limits.allows(member, ejection):
-            continue
-        record = serving[name]
-        record.retries, record.usual_waiting = _retries(record, now), waiting
-        record.ejection, record.failures, record.silence = ejection, None, None
-        yield EjectionEvent(name, ejection.change, ejection)
-
-
-def _started_deploys(server: Server, decisions: PolicySnapshot) -> frozenset[str]:
-    """Return the IDs of the deploys of `server` that have their turn, or have failed."""
-    member = decisions.members.get(server.member)
-    holds = member.holds_of(server) if member else ()
-    return frozenset(hold.id for hold in holds if hold.kind is Kind.DEPLOY and not hold.is_waiting)
-
-
-def _judge(record: _Record, waiting_per_weight: float, now: float) -> Ejection | None:
-    """Return the ejection that the server deserves. `waiting_per_weight` is the backend's median."""
-    retries = _retries(record, now)
-    has_pile_up = record.waiting > PILE_UP_FACTOR * waiting_per_weight * record.view.weight
-    if record.silence and has_pile_up and now >= record.silence.since + _hang_time(record, now):
-        change, tally = Change.HANGS, record.silence
-        own = tally.own + Attempts(record.waiting, record.waiting)
-    elif record.failures and record.latest.failed:
-        change, tally = Change.FAILS, record.failures
-        own = tally.own + Attempts(record.waiting)  # see `ErrorRates.waiting`
-    else:
-        return None
-    if now < record.spared_until and not own.mostly_fail:
-        return None
-    if not retries and now < tally.since + MIN_FAILING_TIME:
-        return None
-    if tally.peers.total - tally.peers.failed < CONFIDENCE.min_failed:
-        return None  # nothing shows that the peers would do better
-    if not is_clearly_worse(own, tally.peers, confidence=DEFAULT_CONFIDENCE if retries else CONFIDENCE):
-        return None
-    return Ejection(change, own, tally.peers, now, BACKOFF.delay(retries + 1))
-
-
-def _hang_time(record: _Record, now: float) -> float:
-    if now < record.spared_until:
-        return max(HANG_TIME, 2 * record.longest_silence)
-    if _retries(record, now):
-        return PROBATION_HANG_TIME
-    return HANG_TIME if record.is_warm else COLD_HANG_TIME
-
-
-def _retries(record: _Record, now: float) -> int:
-    """Return how many retries in a row would have failed if the server were ejected now."""
-    return record.retries + 1 if now < record.probation_until else 0
+def _may_be_cold(record: Record, evidence: Evidence) -> bool:
+    """Return whether a server that has failed from its start may only need requests, as to fill a cache."""
+    history = record.history
+    if evidence.change is not Change.FAILS or not (history.served or history.has_joined):
+        return False
+    return evidence.own.failure_rate <= history.cold_rate - MIN_WARMING

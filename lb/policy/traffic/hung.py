@@ -13,16 +13,18 @@ server is declared hung. Nor is a server whose backend has no other working serv
 never hung, because its sessions cannot be retried and may outlast the fault.
 """
 
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from msgspec import Struct
 
 from gossip.backoff import Backoff
+from gossip.drain.comparison import Attempts
 from lb.policy.plan import Server
 from lb.policy.traffic.busy import is_substitute
 from lb.policy.traffic.inputs import Membership, ProbeResults
-from lb.policy.view import Servers, ServerView
+from lb.policy.traffic.states import Change, Event, Evidence, Record, State
+from lb.policy.view import ServerName, ServerView
 
 POLL_INTERVAL = 0.2
 """Seconds between two polls while there are requests, or a host may be hung."""
@@ -55,74 +57,86 @@ class _Schedule:
 
 @dataclass(slots=True)
 class _Stall:
+    """A server that is stalled or hung."""
+
+    record: Record
+    server: Server
     since: float
     member_probe: _Schedule = field(default_factory=_Schedule)
     server_probe: _Schedule = field(default_factory=_Schedule)
+
+    @property
+    def is_hung(self) -> bool:
+        return self.record.state is State.HUNG
 
 
 class HungServers:
     """Finds the hung servers. After each poll, call `probes` and then `conclude`."""
 
     def __init__(self) -> None:
-        self.since: dict[Server, float] = {}  # each hung server, with the start of its stall
-        self._stalls: dict[Server, _Stall] = {}
-        self._examined: list[Server] = []  # `conclude` decides about these servers
+        self._stalls: dict[Record, _Stall] = {}
+        self._examined: list[_Stall] = []  # `conclude` decides about these servers
         self._next_recovery_probe = 0.0
 
-    def keep_only(self, planned: Set[Server]) -> None:
-        """Forget the hung servers that have been removed or changed."""
-        self.since = {server: since for server, since in self.since.items() if server in planned}
+    def stalled_at(self) -> dict[Server, float]:
+        """Return each hung server, with the start of its stall."""
+        return {each.server: each.since for each in self._stalls.values() if each.is_hung}
 
     def probes(
-        self, stalled: Mapping[Server, float], views: Servers, membership: Membership, now: float
+        self,
+        stalled: Mapping[ServerName, float],
+        records: Mapping[ServerName, Record],
+        membership: Membership,
+        now: float,
     ) -> Probes:
         """Return the probes that are due. `stalled` has the start of each stall."""
-        self._stalls = {server: self._stalls.get(server) or _Stall(now) for server in stalled}
-        for server, since in stalled.items():
-            self._stalls[server].since = since
-        self._examined = self._suspected(views, membership, now)
-        if self.since and now >= self._next_recovery_probe:
+        hung = [each for each in self._stalls.values() if each.is_hung]
+        previous, self._stalls = self._stalls, {each.record: each for each in hung}
+        for name, since in stalled.items():
+            record = records.get(name)
+            if record and record.planned and record not in self._stalls:
+                self._stalls[record] = previous.get(record) or _Stall(record, record.planned, since)
+                self._stalls[record].since = since
+        self._examined = self._suspected(records, membership, now)
+        if now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
-            self._examined += self.since
-        members = {server.member for server, stall in self._stalls.items() if now >= stall.member_probe.due}
-        servers = [each for each in self._examined if not _has_timed_out(views.get(each.full_name))]
+            self._examined += hung
+        members = {each.server.member for each in self._stalls.values() if now >= each.member_probe.due}
+        servers = [each.server for each in self._examined if not _has_timed_out(each.record.view)]
         return Probes(sorted(members), servers)
 
-    def conclude(self, results: ProbeResults, views: Servers, now: float) -> list[Server]:
-        """Return the servers that have begun or ceased to be hung."""
-        for server, stall in self._stalls.items():
-            if server.member in results.members and now >= stall.member_probe.due:
+    def conclude(self, results: ProbeResults, now: float) -> Iterator[Event]:
+        """Make the transitions to and from `State.HUNG`."""
+        for stall in self._stalls.values():
+            if stall.server.member in results.members:
                 stall.member_probe.record_attempt(now)
-        changed = []
-        for server in self._examined:
-            is_hung = server.full_name in results.unresponsive or _has_timed_out(views.get(server.full_name))
-            if server in self.since:
+        for stall in self._examined:
+            record = stall.record
+            is_hung = record.name in results.unresponsive or _has_timed_out(record.view)
+            if stall.is_hung:
                 if not is_hung:
-                    del self.since[server]
-                    changed.append(server)
+                    yield record.apply(Change.RESPONDS, now)
             elif is_hung:
-                self.since[server] = self._stalls[server].since
-                self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
-                changed.append(server)
+                evidence = Evidence(Change.HANGS, stall.since, Attempts(record.view.requests))
+                yield record.apply(Change.HANGS, now, evidence=evidence)
             else:
-                self._stalls[server].server_probe.record_attempt(now)
-        return changed
+                stall.server_probe.record_attempt(now)
 
-    def _suspected(self, views: Servers, membership: Membership, now: float) -> list[Server]:
+    def _suspected(
+        self, records: Mapping[ServerName, Record], membership: Membership, now: float
+    ) -> list[_Stall]:
         """Return the stalled servers that are hung if they ignore a direct probe."""
         suspected = []
-        for server, stall in self._stalls.items():
-            if server in self.since or now < stall.server_probe.due or not views[server.full_name].is_http:
+        for stall in self._stalls.values():
+            if stall.is_hung or now < stall.server_probe.due or not stall.record.view.is_http:
                 continue
-            if membership.is_lost(server.member) and _hears_others(membership, stall.since, now):
-                suspected.append(server)
+            if membership.is_lost(stall.server.member) and _hears_others(membership, stall.since, now):
+                suspected.append(stall)
         if not suspected:
             return []
-        stalled = {server.full_name for server in (*self._stalls, *self.since)}
-        working = {
-            name.backend for name, view in views.items() if name not in stalled and is_substitute(view)
-        }
-        return [server for server in suspected if server.backend in working]
+        others = (each for each in records.values() if each not in self._stalls)
+        working = {each.name.backend for each in others if is_substitute(each.view)}
+        return [stall for stall in suspected if stall.server.backend in working]
 
 
 def _hears_others(membership: Membership, since: float, now: float) -> bool:
@@ -131,6 +145,6 @@ def _hears_others(membership: Membership, since: float, now: float) -> bool:
     return membership.last_heard > max(since + POLL_INTERVAL, recently)
 
 
-def _has_timed_out(server: ServerView | None) -> bool:
+def _has_timed_out(server: ServerView) -> bool:
     """Return whether the server is DOWN because a check timed out, rather than being refused or failing."""
-    return server is not None and server.is_down and server.check.has_timed_out
+    return server.is_down and server.check.has_timed_out

@@ -4,9 +4,13 @@
 
 probes = judge.observe(servers, decisions, rules, membership, now)
 actions = judge.decide(results_of(probes))
+
+`roster` reads the counters into the records of `states`. Three sets of rules then decide: `ejection` about
+servers that fail requests, `hung` about frozen hosts, and `busy` about health checks that time out.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
+from statistics import median_low
 
 from msgspec import Struct
 
@@ -14,11 +18,17 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.plan import Server, ServerKey
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.busy import BusyServers
-from lb.policy.traffic.ejection import EjectionEvent, Ejector
+from lb.policy.traffic.ejection import EjectionRound
+from lb.policy.traffic.findings import Findings, Kept
 from lb.policy.traffic.hung import HungServers, Probes
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.roster import Backend, Roster
 from lb.policy.traffic.stalls import StallDetector
+from lb.policy.traffic.states import Event, State
 from lb.policy.view import ServerName, Servers
+
+OVERLOAD_DELAY = 2.0
+"""A backend is overloaded if requests wait this many seconds longer than usual on most servers."""
 
 
 class Actions(Struct, frozen=True):
@@ -28,22 +38,22 @@ class Actions(Struct, frozen=True):
     hung: Mapping[ServerName, ServerKey]  # drain exactly these servers as unresponsive
     to_close: Mapping[Server, float]  # close their connections once they are drained; with the stall's start
     to_mark_up: Sequence[ServerName]
-    events: Sequence[EjectionEvent]
-    hangs: Mapping[
-        ServerName, float | None
-    ]  # the seconds for which a server has hung, or None at its recovery
+    events: Sequence[Event]
 
 
 class Judge:
     """Judges the servers of one load balancer. `rates` must have observed each view before the judge does."""
 
     def __init__(self, rates: ErrorRates) -> None:
-        self._ejector = Ejector(rates)
+        self.findings = Findings()  # replaced after each poll, so any thread may read it
+        self._roster = Roster(rates)
         self._stalls = StallDetector()
         self._hung = HungServers()
         self._busy = BusyServers()
-        self._planned: Mapping[ServerName, Server] = {}
         self._views: Servers = {}
+        self._now = 0.0
+        self._events: list[Event] = []
+        self._to_mark_up: list[ServerName] = []
 
     def observe(
         self,
@@ -54,37 +64,57 @@ class Judge:
         now: float,
     ) -> Probes:
         """Take a poll, and return the probes whose results `decide` needs."""
-        self._views, self._rules, self._now = views, rules, now
-        self._planned = planned = {
-            each.full_name: each for each in decisions.plan.servers if each.backend in rules
-        }
-        ejecting = {name for name, each in rules.items() if each.may_eject}
-        self._events = self._ejector.update(decisions, views, ejecting, now)
-        busy = [planned[name] for name in self._busy.to_keep_up(views) if name in planned]
-        alive = [each for each in busy if not membership.has_failed(each.member)]
-        self._to_mark_up = [each.full_name for each in alive if not rules[each.backend].has_own_fallback]
-        stalled = {
-            planned[name]: at for name, at in self._stalls.update(views, now).items() if name in planned
-        }
-        self._hung.keep_only(set(planned.values()))
-        return self._hung.probes(stalled, views, membership, now)
+        self._views, self._now, self._to_mark_up = views, now, []
+        self._events = self._roster.update(views, decisions, rules, now)
+        kept: dict[ServerName, Kept] = {}
+        overloaded = {}
+        for backend in self._roster.backends.values():
+            if backend.troubled:
+                ejections = EjectionRound(backend, decisions, now)
+                self._events += ejections.run()
+                kept |= ejections.kept
+            self._to_mark_up += self._busy.to_keep_up(backend, membership, now)
+            if delay := _overload(backend, kept):
+                overloaded[backend.name] = delay
+        self.findings = Findings(kept, overloaded)
+        return self._hung.probes(self._stalls.update(views, now), self._roster.records, membership, now)
 
     def decide(self, results: ProbeResults) -> Actions:
         """Return the actions for the poll that `observe` has taken."""
-        changed, hung = self._hung.conclude(results, self._views, self._now), self._hung.since
-        up = [each for each in hung if (view := self._views.get(each.full_name)) and not view.is_down]
-        return Actions(
-            self._ejector.ejected,
-            {each.full_name: each.key for each in up},
-            {each: since for each, since in hung.items() if self._rules[each.backend].retries_elsewhere},
-            self._to_mark_up,
-            self._events,
-            {each.full_name: self._now - hung[each] if each in hung else None for each in changed},
-        )
+        self._events += self._hung.conclude(results, self._now)
+        troubled = (each for backend in self._roster.backends.values() for each in backend.troubled)
+        ejected = {
+            each.name: each.planned.key for each in troubled if each.planned and each.state is State.EJECTED
+        }
+        hung = self._hung.stalled_at()
+        # A server that is DOWN needs no drain, and its health check brings it back.
+        to_drain = {each.full_name: each.key for each in hung if not self._views[each.full_name].is_down}
+        return Actions(ejected, to_drain, self._to_close(hung), self._to_mark_up, self._events)
 
     def needs_fast_polls(self, membership: Membership) -> bool:
-        """Return whether the next poll is due in `POLL_INTERVAL`. A request to a hung host must show soon."""
-        if not self._stalls.is_idle or self._hung.since:
+        """Return whether to poll every `POLL_INTERVAL`. The first request to a hung host must show soon."""
+        if not self._stalls.is_idle or self._hung.stalled_at():
             return True
-        usable = (name for name, view in self._views.items() if view.is_usable and name in self._planned)
-        return any(membership.is_lost(self._planned[name].member) for name in usable)
+        usable = (each.planned for each in self._roster.records.values() if each.view.is_usable)
+        return any(membership.is_lost(server.member) for server in usable if server)
+
+    def _to_close(self, hung: Mapping[Server, float]) -> dict[Server, float]:
+        """Return the `hung` servers whose requests HAProxy would retry."""
+        if not hung:
+            return {}
+        # The kernel finds connections by their address, which a TCP service may share.
+        with_sessions = {each.address for each in self._views.values() if each.requests and not each.is_http}
+        return {
+            server: since
+            for server, since in hung.items()
+            if self._roster.backends[server.backend].rules.retries_elsewhere
+            and server.address not in with_sessions
+        }
+
+
+def _overload(backend: Backend, failing: Container[ServerName]) -> float:
+    """Return the unusual delay on most working servers, or 0 if it is below `OVERLOAD_DELAY`."""
+    if not any(each.queue and each.queue.excess >= OVERLOAD_DELAY for each in backend.records):
+        return 0.0
+    delay = median_low([each.excess_delay for each in backend.serving() if each.name not in failing] or [0.0])
+    return delay if delay >= OVERLOAD_DELAY else 0.0

@@ -29,6 +29,7 @@ class Application:
     def __init__(self, host: Host, rng: Random) -> None:
         self.host = host
         self.received = 0
+        self._has_fault = host.fault is not Fault.NONE
         self._random = rng.random
         self._free_at = [0.0] * host.workers  # a heap
         self._queue = deque[float]()  # when each queued request gets a worker
@@ -48,7 +49,7 @@ class Application:
     def accept(self, request: Request, now: float) -> tuple[float, Outcome]:
         """Return when and how the application ends `request`."""
         self.received += 1
-        fault = self._fault(now)
+        fault = self._fault(now) if self._has_fault else None
         if fault is None:
             return self._work(request, now)
         if fault in (Fault.HANGS, Fault.FROZEN):
@@ -74,7 +75,7 @@ class Application:
     def _fault(self, now: float) -> Fault | None:
         """Return the fault that affects the next request."""
         host = self.host
-        if host.fault is Fault.NONE or not host.begins <= now < host.ends:
+        if not host.begins <= now < host.ends:
             return None
         share = 1.0 if host.fault is Fault.FROZEN else host.share
         if host.fault is Fault.COLD:

@@ -83,7 +83,7 @@ def generate(seed: int) -> Scenario:
 
 def _hosts(rng: Random) -> tuple[Host, ...]:
     count, workers = rng.choice((2, 2, 3, 3, 4, 4, 5, 8)), rng.choice((1, 2, 4))
-    service_time, spread = workers / rng.uniform(6, 20), rng.choice((0.0, 0.1, 0.3))
+    service_time, spread = workers / rng.uniform(5, 15), rng.choice((0.0, 0.1, 0.3))
     usual = Host(workers=workers, max_queue=rng.choice((inf, inf, 8, 128)))
     hosts = [
         replace(usual, service_time=service_time * rng.uniform(1 - spread, 1 + spread)) for _ in range(count)

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import lru_cache
 from math import inf
 from random import Random
 
@@ -9,10 +10,10 @@ from lb.policy.error_rate import ErrorRates
 from lb.policy.plan import PlanConfig, Registration
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
-from lb.policy.traffic.ejection import EjectionEvent
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
+from lb.policy.traffic.states import Event
 from lb.policy.view import ServerName, WorkerView
 from lb.sim.clients import IDEMPOTENT_SHARE
 from lb.sim.traffic.application import Request
@@ -33,14 +34,15 @@ class World:
 
     def __init__(self, scenario: Scenario, *, has_judge: bool = True) -> None:
         self.proxy = Proxy(scenario)
-        self.events: list[tuple[float, EjectionEvent]] = []
+        self.events: list[tuple[float, Event]] = []
         self._scenario = scenario
         self._now = 0.0
+        self.has_acted = False  # whether the judge has changed anything in HAProxy
         self._sent = Counter[int]()  # by second
         self._rates = ErrorRates()
-        self._judge = Judge(self._rates) if has_judge else None
+        self.judge = Judge(self._rates) if has_judge else None
         affinity = _AFFINITIES.get(scenario.balance, Affinity.NONE)
-        self._rules = {BACKEND: BackendRules(may_eject=True, affinity=affinity)}
+        self._rules = {BACKEND: BackendRules(may_eject=affinity is not Affinity.HASH, affinity=affinity)}
         policy = Reconciler(ServerSet(SettleConfig()), PlanConfig(backends=(BACKEND,)), lambda _: None)
         numbered = enumerate(self.proxy.servers, 1)
         policy.start_from(
@@ -53,8 +55,8 @@ class World:
         for request in _requests(self._scenario):
             while self._now <= request.sent_at:
                 self.proxy.advance(self._now)
-                if self._judge is not None:
-                    self._poll(self._judge, self._now)
+                if self.judge is not None:
+                    self._poll(self.judge, self._now)
                 self.proxy.update_rotation(self._now)
                 self._now += POLL_INTERVAL
             self._sent[int(request.sent_at)] += 1
@@ -82,6 +84,7 @@ class World:
             servers[name].mark_up()
         for hung in actions.to_close:
             self.proxy.close_connections(hung.full_name, now)
+        self.has_acted |= any((actions.ejected, actions.hung, actions.to_mark_up, actions.to_close))
         self.events += [(now, event) for event in actions.events]
 
     def _is_suspect(self, member: str) -> bool:
@@ -96,10 +99,18 @@ class World:
 
 def gain(scenario: Scenario) -> float:
     """Return the percentage points of the requests that the judge saves. A loss is negative."""
-    return World(scenario, has_judge=False).run().failed() - World(scenario).run().failed()
+    judged = World(scenario).run()
+    if not judged.has_acted:
+        return 0.0  # the second run would be identical
+    return World(scenario, has_judge=False).run().failed() - judged.failed()
 
 
-def _requests(scenario: Scenario) -> Iterator[Request]:
+@lru_cache(maxsize=1)  # both runs of a scenario need them
+def _requests(scenario: Scenario) -> tuple[Request, ...]:
+    return tuple(_generate_requests(scenario))
+
+
+def _generate_requests(scenario: Scenario) -> Iterator[Request]:
     """Yield requests at random times. Clients do not slow down when the servers do."""
     rng, now = Random(f"requests/{scenario.seed}"), 0.0
     random = rng.random

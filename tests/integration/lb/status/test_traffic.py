@@ -43,7 +43,10 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
             failing = bad.gossip("status", "--format=json")
             (own,) = json.loads(failing.stdout)["servers"]
             assert (failing.returncode, own["severity"]) == (3, "critical")
-            assert own["text"].endswith("gets 50% of the requests; 100% of its recent requests failed")
+            assert "gets 50% of the requests; 100% of its recent requests failed" in own["text"]
+            eventually(lambda: operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}, TIMEOUT)
+            assert operator.status()["servers"][1]["detail"] == "not ejected, because ejection is off for it"
+            assert metric(balancer, 'gossip_lb_backend_kept_servers{backend="web",reason="off"}') == 1
             eventually(lambda: good.gossip("top").stdout.startswith("CRITICAL  web: "), TIMEOUT, "top")
 
             good.signal_application(signal.SIGKILL)

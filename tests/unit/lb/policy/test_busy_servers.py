@@ -3,9 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.failover.backend_rules import backends_with_own_fallback
-from lb.policy.traffic.busy import BusyServers
+from lb.policy.error_rate import ErrorRates
+from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.judge import Judge
+from lb.policy.view import AttemptCounters, WorkerView
+from tests.unit.lb.queries.harness import Balancer
 from tests.unit.lb.view.views import A, B, row, servers
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
@@ -17,9 +19,13 @@ def in_http_mode(*rows):
     return {name: replace(view, responses=0) for name, view in servers(*rows).items()}
 
 
-def kept_after(*samples):
-    busy = BusyServers()
-    return [busy.to_keep_up(sample) for sample in samples][-1]
+def kept_after(*samples, failed=(), **rules):
+    rates, decisions = ErrorRates(), Balancer(2).decisions.snapshot
+    judge, membership = Judge(rates), Membership(lambda _: False, failed.__contains__, 0.0, 1.0)
+    for now, sample in enumerate(samples):
+        rates.observe(WorkerView(None, now, sample))
+        judge.observe(sample, decisions, {"web": BackendRules(**rules)}, membership, now)
+    return judge.decide(ProbeResults()).to_mark_up
 
 
 @pytest.mark.parametrize(
@@ -63,15 +69,26 @@ def test_a_server_in_tcp_mode_is_left_to_its_health_check():
     assert kept_after(servers(HEALTHY), servers(SLOW_DOWN)) == []
 
 
+def test_a_server_is_not_kept_if_its_agent_has_failed_or_the_operator_has_a_fallback():
+    samples = in_http_mode(HEALTHY, HEALTHY), in_http_mode(SLOW, SLOW)
+    assert kept_after(*samples, failed={"a"}) == [B]
+    assert kept_after(*samples, has_own_fallback=True) == []
+
+
 @pytest.mark.parametrize(
-    ("rule", "backends"),
+    ("counts", "kept"),
     [
-        ("use_backend spare if { nbsrv(web) eq 0 } { nbsrv(api) eq 0 }", {"web", "api"}),
-        ("acl alive srv_is_up(web/a)", {"web"}),
-        ("acl alive srv_is_up(a)", {"own"}),
-        ("monitor fail if { nbsrv lt 1 }", {"own"}),
-        ("balance first  # nbsrv(web)", set()),
+        pytest.param([(20, 0), (80, 0)], [A], id="slow requests block all workers"),
+        pytest.param([(20, 0), (80, 0), (50, 40)], [A], id="it catches up"),
+        pytest.param([(20, 0), (24, 500)], [A], id="clients wait for their responses"),
+        pytest.param([(20, 0), (30, 40)], [], id="it falls behind"),
+        pytest.param([(20, 0), (30, 40), (20, 60)], [], id="shedding has shortened the queue"),
     ],
 )
-def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
-    assert backends_with_own_fallback(parse_config(f"listen own\n    {rule}\n".encode())) == backends
+def test_a_busy_server_is_kept_unless_it_responds_and_still_falls_behind(counts, kept):
+    slow = in_http_mode(SLOW)[A]
+    samples = (
+        {A: replace(slow, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
+        for waiting, served in counts
+    )
+    assert kept_after(in_http_mode(HEALTHY), *samples) == kept

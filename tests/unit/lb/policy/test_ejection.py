@@ -11,9 +11,14 @@ from msgspec.structs import replace
 
 from gossip.drain.holds import Kind, Phase
 from lb.policy.rotation import Cause
-from lb.policy.traffic.ejection import BACKOFF, HANG_TIME, PROBATION_TIME, SPARE_TIME, Change, Ejector
+from lb.policy.traffic.ejection import BACKOFF, PROBATION_TIME, SLOW_TIME
+from lb.policy.traffic.evidence import SILENCE_TIME
+from lb.policy.traffic.findings import Kept
+from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
+from lb.policy.traffic.judge import Judge
+from lb.policy.traffic.states import Change, State
 from lb.policy.view import AttemptCounters, ServerName, WorkerView
-from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, Balancer
+from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, WEB, Balancer
 
 POLLS_PER_SECOND = 5
 DAY = 86_400
@@ -24,7 +29,7 @@ class Site(Balancer):
 
     def __init__(self, count=4, rate=100, seed=0, **options):
         super().__init__(count, **options)
-        self.ejector, self.backends = Ejector(self.error_rates), {"web"}
+        self.judge, self.rules = Judge(self.error_rates), {"web": BackendRules(may_eject=True)}
         self.rate, self.rng = rate, Random(seed)
         self.errors, self.latency = {}, {}  # by server: the share of 500s, and the seconds for a response
         self.cancelled = 0.0  # the share of the requests that clients cancel at once
@@ -34,7 +39,11 @@ class Site(Balancer):
 
     @property
     def ejected(self):
-        return "".join(sorted(name.server for name in self.ejector.ejected))
+        return "".join(sorted(name.server for name in self.actions.ejected))
+
+    @property
+    def kept(self):
+        return {name.server: reason for name, reason in self.judge.findings.kept.items()}
 
     def run(self, seconds):
         """Return the servers that are ejected after `seconds`."""
@@ -42,17 +51,20 @@ class Site(Balancer):
             self.rig.now += 1 / POLLS_PER_SECOND
             self._exchange()
             self.error_rates.observe(WorkerView(taken_at=self.now, servers=dict(self.views)))
-            if events := self.ejector.update(self.decisions.snapshot, self.views, self.backends, self.now):
+            membership = Membership.of(self.rig.node)
+            self.judge.observe(self.views, self.decisions.snapshot, dict(self.rules), membership, self.now)
+            self.actions = self.judge.decide(ProbeResults())
+            if events := [each for each in self.actions.events if State.EJECTED in (each.before, each.after)]:
                 self._apply(events)
         return self.ejected
 
     def _apply(self, events):
         self.changes += [event.change for event in events]
         for event in events:
-            view, state = self.views[event.server], DRAINED if event.ejection else UP
+            view, state = self.views[event.server], DRAINED if event.evidence else UP
             if not view.is_down:
                 self.views[event.server] = replace(view, traffic=state.traffic, health=state.health)
-        self.exclude(Cause.EJECTED, *self.ejector.ejected.values())
+        self.exclude(Cause.EJECTED, *self.actions.ejected.values())
 
     def _exchange(self):
         serving = [name.server for name, view in self.views.items() if view.traffic.gets_requests]
@@ -148,35 +160,68 @@ def test_a_server_returns_when_its_peers_fail_too():
     assert site.changes == [Change.FAILS, Change.SHARED]
 
 
-def site_that_has_ejected_a_useful_server():
-    site = Site()
-    site.errors = {"a": 0.2}
-    assert site.run(6) == "a"
-    return site
-
-
-def test_a_useful_server_returns_to_overloaded_peers_and_stays_until_it_mostly_fails():
-    site = site_that_has_ejected_a_useful_server()
-    site.latency = dict.fromkeys("bcd", 2)
-    assert site.run(1) == ""
-    site.latency = {}
-    site.run(120)
+def test_a_server_returns_to_overloaded_peers_and_stays_until_their_queues_have_emptied():
+    site = site_that_has_ejected_a()
+    site.latency = dict.fromkeys("bcd", 0.3)
+    assert site.run(2) == "a"
+    site.latency = dict.fromkeys("bcd", 4)
+    assert site.run(2) == ""
+    site.run(70)
     assert site.changes == [Change.FAILS, Change.OVERLOAD]
+    assert site.kept == {"a": Kept.OVERLOAD}
+    assert site.judge.findings.overloaded == {"web": pytest.approx(3.5, abs=0.5)}
+    site.latency = {}
+    assert site.run(5) == "a"
+    assert site.judge.findings.overloaded == {}
+
+
+def test_one_slow_peer_among_many_does_not_end_an_ejection():
+    site = site_that_has_ejected_a(count=10, hosts={"k": WEB}, rate=300)
+    site.latency = {"b": 0.3}
+    site.run(2)
+    site.latency = {"b": 3}
+    site.run(4)
+    assert site.changes == [Change.FAILS]
+
+
+@pytest.mark.parametrize(("earlier", "seconds"), [(0, 4), (0.3, 70)], ids=["from the start", "lately"])
+def test_pages_that_are_always_slow_are_no_overload(earlier, seconds):
+    site = Site()
+    site.latency = dict.fromkeys("abcd", earlier)
+    site.run(2)
+    site.latency = dict.fromkeys("abcd", 3)
+    site.run(seconds)
+    assert site.judge.findings.overloaded == {}
     site.errors = {"a": 1}
-    assert site.run(8) == "a"
+    site.run(9)
+    assert site.changes == [Change.FAILS]
 
 
 @pytest.mark.parametrize(
-    "change",
-    [lambda site: site.hold("b", Phase.CHECKING), lambda site: [site.show(each, DOWN) for each in "bc"]],
+    ("rate", "share", "seconds", "ejected"),
+    [(100, 0.9, 30, ""), (100, 1, 4, ""), (100, 1, 6, "a"), (4, 1, 18, ""), (4, 1, 25, "a")],
 )
-def test_only_a_useful_server_returns_when_other_hosts_use_up_the_limits(change):
-    useful, broken = site_that_has_ejected_a_useful_server(), site_that_has_ejected_a()
-    change(useful)
-    change(broken)
-    useful.run(20)
-    assert useful.changes == [Change.FAILS, Change.NEEDED]
-    assert broken.run(2) == "a"
+def test_with_sessions_only_a_server_that_serves_nothing_is_ejected(rate, share, seconds, ejected):
+    site = Site(rate=rate)
+    site.rules = {"web": BackendRules(may_eject=True, affinity=Affinity.SESSION)}
+    site.errors = {"a": share}
+    assert site.run(seconds) == ejected
+    assert site.kept == ({} if ejected else {"a": Kept.AFFINITY})
+
+
+@pytest.mark.parametrize("is_deployed", [False, True])
+def test_a_new_server_that_fails_everything_gets_one_warm_up_unless_a_deploy_broke_it(is_deployed):
+    site = Site()
+    site.show("a", DOWN)
+    site.run(1)
+    if is_deployed:
+        site.hold("a", Phase.CHECKING)
+    site.show("a", UP)
+    site.errors = {"a": 1}
+    site.run(25)
+    assert site.kept == ({} if is_deployed else {"a": Kept.WARMING_UP})
+    site.run(80)
+    assert site.changes.count(Change.WARM_UP) == (0 if is_deployed else 1)
 
 
 def test_a_release_that_warms_up_slowly_is_not_hung():
@@ -192,9 +237,9 @@ def test_an_old_stall_does_not_delay_the_ejection_of_a_hung_server():
     site.latency = {"a": 14}
     site.run(6)
     site.latency = {}
-    site.run(SPARE_TIME + 15)
+    site.run(SLOW_TIME + 15)
     site.latency = {"a": inf}
-    assert site.run(HANG_TIME + 1) == "a"
+    assert site.run(SILENCE_TIME + 1) == "a"
 
 
 def test_a_server_returns_when_its_backend_needs_it():
@@ -202,18 +247,21 @@ def test_a_server_returns_when_its_backend_needs_it():
     site.show("b", DOWN)
     site.run(5)
     assert site.changes == [Change.FAILS, Change.NEEDED]
+    assert site.kept == {"a": Kept.NEEDED}
 
 
-def test_a_hung_server_is_ejected_before_any_timeout_and_sooner_at_its_retry():
+@pytest.mark.parametrize("affinity", Affinity)
+def test_a_hung_server_is_ejected_before_any_timeout_and_sooner_at_its_retry(affinity):
     site = Site()
+    site.rules = {"web": BackendRules(may_eject=True, affinity=affinity)}
     site.latency = {"a": inf}
-    assert site.run(HANG_TIME - 1) == ""
+    assert site.run(SILENCE_TIME - 1) == ""
     assert site.run(2) == "a"
     site.run(BACKOFF.initial + 1)
-    assert site.changes == [Change.HANGS, Change.RETRY, Change.HANGS]
+    assert site.changes == [Change.SERVES_NOTHING, Change.RETRY, Change.SERVES_NOTHING]
 
 
-@pytest.mark.parametrize(("latency", "changes"), [(4, []), (8, [Change.HANGS, Change.RESPONDS])])
+@pytest.mark.parametrize(("latency", "changes"), [(4, []), (8, [Change.SERVES_NOTHING, Change.RESPONDS])])
 def test_a_slow_server_stays_or_returns_with_its_first_response(latency, changes):
     site = Site()
     site.latency = {"a": latency}
@@ -240,13 +288,28 @@ def test_long_polls_that_wait_on_all_servers_are_no_pile_up():
     assert site.changes == []
 
 
-def test_a_deploy_uses_up_the_limit_except_for_its_own_host():
-    site = Site()
-    site.hold("b", Phase.CHECKING)
+@pytest.mark.parametrize("phase", [Phase.CHECKING, Phase.FAILED])
+def test_only_ejections_use_up_the_limit(phase):
+    site = Site(6)
+    site.hold("b", phase)
     site.errors = {"a": 1}
-    assert site.run(3) == ""
-    site.errors = {"b": 1}
-    assert site.run(3) == "b"
+    assert site.run(3) == "a"
+    site.errors["c"] = 1
+    assert len(site.run(6)) == 1
+    assert list(site.kept.values()) == [Kept.LIMIT]
+
+
+def test_two_servers_that_break_one_after_the_other_are_both_ejected():
+    site = site_that_has_ejected_a(count=8, rate=400)
+    site.errors["b"] = 1
+    assert site.run(5) == "ab"
+
+
+def test_a_deploy_that_waits_for_its_turn_does_not_end_an_ejection():
+    site = site_that_has_ejected_a()
+    site.hold("a", Phase.CLAIMING)
+    site.run(2)
+    assert site.changes == [Change.FAILS]
 
 
 @pytest.mark.parametrize(
@@ -255,7 +318,8 @@ def test_a_deploy_uses_up_the_limit_except_for_its_own_host():
         lambda site: site.hold("a", Phase.CHECKING),
         lambda site: site.hold("a", Phase.DRAINING, kind=Kind.DRAIN),
         lambda site: site.show("a", DOWN),
-        lambda site: site.backends.clear(),
+        lambda site: site.rules.clear(),
+        lambda site: site.rules.update(web=BackendRules()),
     ],
 )
 def test_a_deploy_a_drain_a_failed_check_and_the_setting_end_an_ejection(change):

@@ -1,0 +1,83 @@
+"""Estimates how long requests wait on a server, and whether that is longer than usual.
+
+HAProxy counts a late response as a success even if its client has gone, so overload shows only in the waiting
+requests. The *delay* is the age of the oldest waiting request, assuming that the server responds in order.
+
+Slow pages and long polls wait by design. The *usual* delay is therefore that of the first good response after
+requests have begun to wait. Later, it follows a delay that falls or stays level, but not one that grows.
+A delay that stays level while more requests fail is a full queue, and never becomes usual.
+"""
+
+from collections import deque
+from math import inf
+
+from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
+
+MIN_WAITING = 3
+"""Fewer waiting requests are no queue."""
+PERIOD = 20.0
+"""Seconds over which the delay is averaged. A queue that was empty for a whole period is forgotten."""
+LEVEL_CHANGE = 0.1
+"""The delay is level if its average changes by less than this share from one period to the next."""
+USUAL_FACTOR = 1.5
+"""The usual delay varies up to this factor."""
+MAX_ARRIVALS = 600
+"""Polls whose requests are remembered. At five polls a second, a delay is at most two minutes."""
+
+
+class Queue:
+    """The requests that wait for their response header on one server."""
+
+    def __init__(self, now: float) -> None:
+        self._delay = 0.0
+        self._usual = inf  # until the first good response
+        self._ended = 0
+        self._arrivals = deque[tuple[float, int]](maxlen=MAX_ARRIVALS)  # a time, and all requests until then
+        self._used_at = self._period_began = now
+        self._delays: list[float] = []  # of this period
+        self._attempts = NO_ATTEMPTS  # of this period
+        self._lowest_failure_rate = 1.0  # of any period
+        self._last_average = inf
+
+    @property
+    def excess(self) -> float:
+        """The seconds by which the delay exceeds the usual range."""
+        return max(0.0, self._delay - USUAL_FACTOR * self._usual)
+
+    def is_unused(self, now: float) -> bool:
+        """Return whether the queue can be forgotten."""
+        return now >= self._used_at + PERIOD
+
+    def distrust(self) -> None:
+        """Keep the current delay from becoming usual, because an ejection may have caused it."""
+        self._last_average = inf
+
+    def update(self, waiting: int, ended: Attempts, now: float) -> None:
+        """Take one poll, with the attempts that have `ended` since the previous poll."""
+        arrivals, has_served = self._arrivals, ended.total > ended.failed
+        if has_served and self._usual == inf:
+            self._usual = self._delay
+        self._ended += ended.total
+        self._attempts += ended
+        arrivals.append((now, self._ended + waiting))
+        while arrivals and arrivals[0][1] < self._ended + MIN_WAITING:
+            arrivals.popleft()
+        if waiting >= MIN_WAITING:
+            self._delay, self._used_at = now - arrivals[0][0], now
+        else:
+            self._delay = 0.0
+            arrivals.clear()
+        if has_served:
+            self._delays.append(self._delay)
+            if now >= self._period_began + PERIOD:
+                self._end_period(now)
+
+    def _end_period(self, now: float) -> None:
+        average = sum(self._delays) / len(self._delays)
+        is_level = abs(average - self._last_average) < LEVEL_CHANGE * average
+        self._lowest_failure_rate = min(self._lowest_failure_rate, self._attempts.failure_rate)
+        is_full = self._attempts.failure_rate > self._lowest_failure_rate + MIN_EXCESS
+        if (is_level and not is_full) or average < self._usual:
+            self._usual = average
+        self._last_average = average
+        self._period_began, self._delays, self._attempts = now, [], NO_ATTEMPTS

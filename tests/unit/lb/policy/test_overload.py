@@ -1,0 +1,89 @@
+"""The judge of traffic beside plain HAProxy, on simulated servers that can be overloaded."""
+
+import pytest
+
+from lb.policy.traffic.states import Change, State
+from lb.sim.traffic.scenario import Balance, Fault, Host, Scenario
+from lb.sim.traffic.world import MAX_LOSS, World, gain
+
+BROKEN = Host(fault=Fault.ERRORS)
+
+
+def site(first, load, hosts=4, seconds=120, **options):
+    peer = Host(max_queue=first.max_queue)
+    return Scenario(hosts=(first, *[peer] * (hosts - 1)), loads=((seconds, load),), **options)
+
+
+def changes(world):
+    return [event.change for _, event in world.events if State.EJECTED in (event.before, event.after)]
+
+
+@pytest.mark.parametrize(("hosts", "load"), [(2, 0.7), (4, 0.9), (4, 0.78)])
+def test_peers_that_cannot_carry_the_load_get_the_broken_server_back(hosts, load):
+    world = World(site(BROKEN, load, hosts)).run()
+    assert world.failed() < 100 / hosts
+    assert 0 < changes(world).count(Change.OVERLOAD) < 10
+
+
+def test_the_model_shows_the_outage_if_the_broken_server_stays_drained():
+    world = World(site(BROKEN, 0.9), has_judge=False)
+    first, second, *_ = world.proxy.servers.values()
+    first.is_drained = True
+    assert world.run().failed(since=60) == 100
+    assert second.errors == 0
+
+
+def test_at_half_load_a_broken_server_fails_under_one_percent():
+    assert World(site(BROKEN, 0.5)).run().failed() < 1
+
+
+def test_peers_that_reject_the_extra_load_get_a_useful_server_back():
+    assert gain(site(Host(fault=Fault.ERRORS, share=0.2, max_queue=4), 0.85, hosts=2)) > -MAX_LOSS
+
+
+def test_an_ejection_lasts_if_the_peers_reject_far_less_than_the_server_failed():
+    assert gain(site(Host(fault=Fault.ERRORS, max_queue=6), 0.75)) > 15
+
+
+def test_a_broken_server_is_ejected_again_within_a_minute_after_a_peak():
+    world = World(Scenario(hosts=(BROKEN, Host()), loads=((300, 0.8), (400, 0.3)))).run()
+    assert world.failed(200, 300) > 40
+    assert world.failed(since=360) < 2
+
+
+@pytest.mark.parametrize(("begins", "warm_after"), [(0, 100), (10, 100), (10, 450)])
+def test_a_cold_server_warms_up(begins, warm_after):
+    world = World(site(Host(fault=Fault.COLD, begins=begins, warm_after=warm_after), 0.5, seconds=200)).run()
+    cold, *_ = world.proxy.servers.values()
+    assert cold.application.received > 2 * warm_after
+    assert not cold.is_drained
+
+
+def test_one_client_with_a_cookie_ejects_no_server():
+    assert changes(World(site(Host(), 0.3, balance=Balance.COOKIE, bad_client=0.3)).run()) == []
+
+
+def test_health_checks_may_shed_a_load_that_the_servers_never_catch_up_with():
+    assert World(site(Host(), 1.2, hosts=2, checks_queue=True, client_timeout=10)).run().failed(since=60) < 40
+
+
+def test_the_requests_on_a_frozen_host_are_retried():
+    assert gain(site(Host(fault=Fault.FROZEN, begins=5, ends=15), 0.5, seconds=20)) > 3
+
+
+def test_the_old_requests_of_a_repaired_server_do_not_eject_it_again():
+    world = World(site(Host(fault=Fault.HANGS, begins=5, ends=15), 0.5, seconds=50)).run()
+    assert changes(world) == [Change.SERVES_NOTHING, Change.RETRY]
+
+
+@pytest.mark.parametrize(
+    ("scenario", "is_overloaded"),
+    [
+        pytest.param(site(Host(), 0.9, hosts=2), False, id="a high load"),
+        pytest.param(site(Host(), 0.5, hosts=2, long_polls=0.3), False, id="long polls"),
+        pytest.param(site(Host(), 1.2, hosts=2), True, id="growing queues"),
+        pytest.param(site(Host(max_queue=100), 1.2, hosts=2), True, id="full queues"),
+    ],
+)
+def test_a_backend_is_overloaded_while_requests_wait_longer_than_usual(scenario, is_overloaded):
+    assert bool(World(scenario).run().judge.findings.overloaded) is is_overloaded

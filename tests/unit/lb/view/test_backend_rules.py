@@ -1,0 +1,50 @@
+"""What haproxy.cfg allows the judge of traffic to do in a backend."""
+
+import pytest
+
+from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.failover.backend_rules import backends_with_own_fallback, read_rules
+from lb.policy.traffic.inputs import Affinity
+
+HASHES = ("source", "uri whole", "url_param id", "hdr(host)", "hash path", "rdp-cookie")
+SESSIONS = ("cookie S insert", "stick on src", "stick match src", "use-server a if { path /admin }")
+NEITHER = (
+    "balance",
+    "balance leastconn",
+    "balance random(3)",
+    "stick-table type ip size 1k",
+    use_server_rule("web"),
+)
+
+
+@pytest.mark.parametrize("layout", ["backend web\n {}\n", "defaults\n {}\nbackend web\n"])
+@pytest.mark.parametrize(
+    ("line", "affinity"),
+    [
+        *((f"balance {each}", Affinity.HASH) for each in HASHES),
+        *((each, Affinity.SESSION) for each in SESSIONS),
+        *((each, Affinity.NONE) for each in NEITHER),
+    ],
+)
+def test_ejection_needs_the_setting_only_in_a_hashed_backend(layout, line, affinity):
+    config = parse_config(layout.format(line).encode())
+    default, on, off = (read_rules(config, {"web": setting})["web"] for setting in (None, True, False))
+    assert default.affinity is affinity
+    assert default.may_eject == (affinity is not Affinity.HASH)
+    assert on.may_eject
+    assert not off.may_eject
+
+
+@pytest.mark.parametrize(
+    ("rule", "backends"),
+    [
+        ("use_backend spare if { nbsrv(web) eq 0 } { nbsrv(api) eq 0 }", {"web", "api"}),
+        ("acl alive srv_is_up(web/a)", {"web"}),
+        ("acl alive srv_is_up(a)", {"own"}),
+        ("monitor fail if { nbsrv lt 1 }", {"own"}),
+        ("balance first  # nbsrv(web)", set()),
+    ],
+)
+def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
+    assert backends_with_own_fallback(parse_config(f"listen own\n    {rule}\n".encode())) == backends
