@@ -88,7 +88,8 @@ def _decide(name: ServerName, state: AdminState, facts: _Facts) -> tuple[AdminSt
         return AdminState.MAINT, _Owner.GOSSIP_LB
     if name in facts.to_drain or name in facts.retired:
         return AdminState.DRAIN, _Owner.GOSSIP_LB
-    if state is AdminState.DRAIN or name in facts.disabled:
+    is_our_maintenance = state is AdminState.MAINT and name in facts.disabled
+    if state is AdminState.DRAIN or is_our_maintenance:
         return AdminState.READY, _Owner.GOSSIP_LB  # the command may be lost, so the state stays on record
     return AdminState.READY, _Owner.NOBODY
 
