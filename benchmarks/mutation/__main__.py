@@ -20,7 +20,7 @@ from random import Random
 from benchmarks.mutation.coverage_map import CoverageMap, is_product
 from benchmarks.mutation.fork_server import ForkServer
 from benchmarks.mutation.mutants import Mutant, mutants_of
-from benchmarks.mutation.probes import location_of
+from benchmarks.mutation.probes import Location, location_of
 from benchmarks.mutation.sandbox import STATE, Sandbox, git, working_tree
 from benchmarks.mutation.trials import Trials, choose_tests, file_of
 
@@ -33,6 +33,9 @@ RELATED_TESTS = {
     "lb/": ("tests/unit/lb", "tests/integration/lb"),
 }
 """The default for --tests. The first prefix that matches a module counts."""
+LOG_TESTS = "tests/project/test_log_messages.py"
+"""Compares the log calls in the source with the manual, without executing them."""
+MAX_REIMPORTED_FILES = 2
 
 _HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
 
@@ -147,9 +150,10 @@ def _run(files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str
         for mutant, location in zip(mutants, locations, strict=True):
             name = f"{mutant.module}:{mutant.lines[0]} {mutant.change}"
             killer = trials.find_killer(mutant, chosen[location])
-            if killer is None and coverage.runs_on_import(location):
-                tests_of_module = choose_tests(mutant.module, coverage.tests_of(location[:1]), budget)
-                killer = trials.find_killer_on_import(mutant, tests_of_module)
+            if killer is None:
+                killer = trials.find_killer_in_new_process(
+                    mutant, _unmapped_files(location, coverage, budget)
+                )
             if killer:
                 killed += 1
                 line = f"killed   {name}  [{killer.outcome.value}: {killer.test}]"
@@ -157,6 +161,17 @@ def _run(files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str
                 line = f"SURVIVED {name}  [{len(chosen[location])} of {len(covering[location])} tests]"
             print(line, flush=True)
     return killed
+
+
+def _unmapped_files(location: Location, coverage: CoverageMap, budget: float) -> list[str]:
+    """Return the test files that may depend on a statement although their tests do not execute it."""
+    module, _, line = location
+    if line.startswith("log."):
+        return [LOG_TESTS]
+    if coverage.runs_on_import(location):
+        tests_of_module = choose_tests(module, coverage.tests_of((module,)), budget)
+        return list(dict.fromkeys(map(file_of, tests_of_module)))[:MAX_REIMPORTED_FILES]
+    return []
 
 
 if __name__ == "__main__":

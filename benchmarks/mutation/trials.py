@@ -15,7 +15,6 @@ NEARNESS_FACTOR = 8
 SLOWDOWN_LIMIT = 5
 """A test is stopped when it takes this many times its recorded time, plus the margin below."""
 MARGIN, CPU_MARGIN = 20.0, 0.5
-MAX_REIMPORTED_FILES = 2
 
 
 def file_of(result: Result) -> str:
@@ -67,9 +66,8 @@ class Trials:
             self._usable.remove(last.test)
         return None
 
-    def find_killer_on_import(self, mutant: Mutant, tests: Iterable[Result]) -> Result | None:
-        """Run the first files of `tests` in a new process, because the server has imported the original."""
-        files = list(dict.fromkeys(map(file_of, tests)))[:MAX_REIMPORTED_FILES]
+    def find_killer_in_new_process(self, mutant: Mutant, files: Sequence[str]) -> Result | None:
+        """Run whole test files in a process that has never imported the original module."""
         if not files:
             return None
         with self._sandbox.changed(mutant.module, mutant.mutated_source()):

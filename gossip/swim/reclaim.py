@@ -204,8 +204,6 @@ class Reclaims:
         claim, member = self._claims[name], self._table.by_name[name]
         if now >= claim.expires:
             self._forget(name)
-        elif member.is_gone and not claim.pings:
-            self._ping(member, claim, now)
         elif member.is_gone and claim.owner_answers:
             self._suspend(member, claim, now + RETRY_AFTER, now)
         elif claim.pings < (PINGS if member.is_gone else PINGS_IF_ALIVE):

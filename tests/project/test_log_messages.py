@@ -61,10 +61,14 @@ def strings(node: ast.AST, module: ast.Module) -> Iterator[str]:
 
 
 @cache
-def logged() -> dict[str, set[str]]:
-    messages: dict[str, set[str]] = {}
+def log_calls() -> list[tuple[str, set[str], ast.Call]]:
+    """Return each message in the source, with its possible levels and the call that logs it."""
+    found = []
     for path in (*ROOT.glob("gossip/**/*.py"), *ROOT.glob("lb/**/*.py")):
-        module = ast.parse(path.read_text())
+        source = path.read_text()
+        if "log." not in source:
+            continue
+        module = ast.parse(source)
         for call in ast.walk(module):
             match call:
                 case ast.Call(func=ast.Attribute(value=ast.Name(id="log"), attr="log"), args=[level, text]):
@@ -80,8 +84,14 @@ def logged() -> dict[str, set[str]]:
                     levels = {LEVELS[method]}
                 case _:
                     continue
-            for message in strings(text, module):
-                messages.setdefault(message, set()).update(levels)
+            found += [(message, levels, call) for message in strings(text, module)]
+    return found
+
+
+def logged() -> dict[str, set[str]]:
+    messages: dict[str, set[str]] = {}
+    for message, levels, _ in log_calls():
+        messages.setdefault(message, set()).update(levels)
     messages["log lines dropped: nobody read them"] = {"warn"}  # the log handler generates this line itself
     return messages
 
@@ -104,3 +114,8 @@ def test_messages_have_one_style():
         assert message == message.strip(" .!"), message
         assert message[0].islower() or message.startswith("SIG"), message
         assert "%" not in message, f"values belong into keys: {message}"
+
+
+def test_a_message_with_documented_keys_is_logged_with_keys():
+    with_keys = re.findall(r"^\| `([^`]+)` \| [a-z, ]+ \| \w", PAGE.read_text(), re.MULTILINE)
+    assert [message for message, _, call in log_calls() if message in with_keys and not call.keywords] == []

@@ -634,3 +634,30 @@ def test_relaying_does_not_disturb_our_own_probe():
     rig.ack(ping)
     rig.advance(1.0)
     assert Counter(rig.state(name) for name in ("n1", "n9")) == {MemberState.ALIVE: 2}
+
+
+def test_a_relay_pings_the_port_that_the_request_names():
+    rig = Rig()
+    rig.receive(IndirectPing(seq=1, target=host("n1"), port=9, node="n1", nack=False))
+    assert [to.port for _, to in rig.sent(Ping)] == [9]
+
+
+def test_a_probe_that_ends_early_does_not_raise_the_probe_rate():
+    rig = Rig(SwimConfig.lan(), members=["n1", "n2"])
+    ping, _ = rig.begin_probe()
+    rig.now += 0.001
+    rig.ack(ping)
+    ping, _ = rig.begin_probe()
+    started = rig.now
+    rig.fire_until(PingLate)
+    rig.node.stream_ping_failed(ping.seq, "connection refused", rig.now, refused=True)
+    rig.begin_probe()
+    assert rig.now == started + rig.config.probe_interval
+
+
+def test_a_duplicated_ack_for_a_check_is_measured_once():
+    rig = Rig(members=["n1"])
+    rig.node.check_member("n1", rig.now)
+    ((ping, _),) = rig.sent(Ping)
+    rig.receive(Ack(ping.seq, b"coordinate"), Ack(ping.seq, b"coordinate"))
+    assert len(rig.layer.completed) == 1

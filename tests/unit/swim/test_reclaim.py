@@ -380,3 +380,30 @@ def test_a_second_series_of_pings_behaves_like_the_first(first, second):
     for late_ping, _ in rig.sent(Ping):
         rig.ack(late_ping)
     assert run_series(rig, second) == run_series(make_rig(), second)
+
+
+def test_the_newest_claim_between_two_series_is_the_one_that_moves_the_name():
+    rig = make_rig()
+    run_series(rig, [address_of("n1")])
+    newest = alive("n1", 2, addr=NEW, meta=b"newest")
+    rig.receive(newest)
+    answer(rig, NEW_HOME)
+    rig.advance(DECIDED_ALIVE)
+    assert rig.member("n1").alive == newest
+    assert rig.queued() == [newest]
+
+
+def test_the_owners_death_does_not_hurry_a_running_series():
+    rig = make_rig()
+    rig.receive(CLAIM)
+    rig.declare_dead("n1")
+    assert len(pings_to(rig, NEW_HOME)) == 1
+
+
+def test_a_conflict_between_two_other_agents_never_makes_this_agent_the_younger_one():
+    rig = make_rig()
+    rig.me.incarnation = NOW
+    rig.receive(alive("n1", NOW - 1, addr=NEW))
+    answer(rig, NEW_HOME, address_of("n1"))
+    rig.advance(DECIDED_ALIVE)
+    assert [conflict.is_older for conflict in rig.emitted(NameConflict)] == [False]

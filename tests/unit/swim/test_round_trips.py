@@ -1,5 +1,6 @@
 """Tests of the ping timeout that is estimated from measured round-trip times."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,3 +36,11 @@ def test_one_slow_ack_increases_the_timeout():
 @given(TIMES, st.floats(0.2, 5.0))
 def test_the_timeout_stays_between_the_minimum_and_the_configured_maximum(times, longest):
     assert MIN_RTT_TIMEOUT <= after(*times).timeout(longest) <= longest
+
+
+def test_the_timeout_follows_a_lasting_change_of_the_round_trip_time():
+    trips = RoundTrips()
+    for seconds in (1.0, 3.0, 2.0):
+        for _ in range(200):
+            trips.add(seconds)
+        assert trips.timeout(100.0) == pytest.approx(seconds)

@@ -7,7 +7,7 @@ from gossip.swim.config import SwimConfig
 from gossip.swim.detector import VerdictDue
 from gossip.swim.effects import MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Evidence, ProbeRecord
-from gossip.swim.incarnation import LAST_INCARNATION, MAX_FIRST_INCARNATION, MAX_INCARNATION_RISE
+from gossip.swim.incarnation import LAST_INCARNATION, MAX_FIRST_INCARNATION, MAX_INCARNATION_RISE, RISE_WINDOW
 from gossip.swim.member import Member
 from gossip.swim.state import EVICTION_INTERVAL, MAX_FORMER_ADDRESSES, SuspicionEnds
 from gossip.swim.suspicion import UNKNOWN_REPORTER
@@ -1068,3 +1068,53 @@ def test_a_leaving_node_cannot_move():
     with pytest.raises(LocalProtocolError, match="leaving"):
         rig.node.move(ELSEWHERE, rig.now)
     assert rig.me.alive == before
+
+
+def test_the_limit_on_a_rising_incarnation_applies_in_every_window():
+    rig = Rig(members=["n1"])
+    for _ in range(3):
+        rig.now += RISE_WINDOW
+        highest = rig.member("n1").incarnation + MAX_INCARNATION_RISE
+        rig.receive(alive("n1", highest), alive("n1", highest + MAX_INCARNATION_RISE))
+        assert rig.member("n1").incarnation == highest
+
+
+def test_the_limit_on_our_own_incarnation_applies_again_after_a_join_and_a_move():
+    rig = Rig(members=["n1"])
+    rig.merge(row("n1"), joining=True)
+    rig.node.move(host("n77"), rig.now)
+    before = rig.me.incarnation
+    rig.suspect(ME, incarnation=10 * MAX_INCARNATION_RISE)
+    rig.receive(alive(ME, 10 * MAX_INCARNATION_RISE))
+    assert rig.me.incarnation == before
+
+
+@pytest.mark.parametrize("difference", [{"meta": b"other"}, {"versions": bytes((1, 5, 2, 2, 5, 3))}])
+def test_a_different_alive_message_about_us_is_refuted_only_once(difference):
+    rig = Rig(members=["n1"])
+    for _ in range(2):
+        rig.receive(alive(ME, **difference))
+        assert rig.me.incarnation == 2
+
+
+def test_a_push_pull_delivers_a_refutation_that_gossip_has_lost():
+    rig = Rig(members=["n1"])
+    rig.suspect("n1")
+    rig.merge(row("n1", 2))
+    assert rig.state("n1") is ALIVE
+
+
+def test_a_member_that_left_long_ago_is_evicted_with_the_claim_to_its_name():
+    rig = full_rig("n1", "n2")
+    rig.declare_dead("n2", "n2")
+    rig.now += 31
+    rig.receive(alive("n2", port=9), alive("n3"))
+    assert list(rig.node.table.by_name) == [ME, "n1", "n3"]
+    assert len(rig.node.reclaims) == 0
+
+
+def test_an_upgraded_member_no_longer_restricts_the_protocol_version():
+    rig = Rig()
+    rig.receive(alive("n1", versions=bytes((1, 2, 2, 2, 5, 5))), alive("n1", 2))
+    rig.receive(alive("n2", versions=bytes((1, 5, 5, 2, 5, 5))))
+    assert rig.state("n2") is ALIVE

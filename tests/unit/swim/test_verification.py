@@ -74,6 +74,7 @@ def test_a_new_suspicion_triggers_a_check_of_the_suspect():
     assert (ping.node, to) == ("n1", address_of("n1"))
     rig.advance(0.001)
     rig.ack(ping)
+    rig.fire_until(VerdictDue)
     accuse(rig, "n3")  # a confirmation does not trigger another check
     assert len(rig.sent(Ping)) == 1
 
@@ -127,6 +128,9 @@ def test_a_verified_suspect_is_not_declared_dead_until_enough_members_accuse_it(
     finish_check(rig, finds)
     finish_check(rig, finds)
     assert rig.state("n1") is MemberState.SUSPECT
+    rig.clear_records()
+    rig.advance(rig.config.probe_interval)
+    assert rig.sent(Ping) == []
     accuse(rig, *OTHERS[1:needed])
     assert rig.state("n1") is MemberState.SUSPECT
     accuse(rig, *OTHERS[1 : needed + 1])
@@ -195,6 +199,9 @@ def test_without_verifiers_a_suspicion_behaves_as_in_memberlist():
     start = rig.now
     assert rig.node.check_member("n1", rig.now)
     finish_check(rig, "refusal")
+    assert rig.now == start + rig.config.probe_interval
+    rig.advance(GRACE)
+    assert len(rig.sent(Ping)) == 1
     assert time_of_death(rig) == pytest.approx(start + suspicion_minimum(4, 6, 1.0))
 
 
@@ -228,4 +235,72 @@ def test_verification_starts_over_once_the_suspect_was_present(absences):
     finish_check(rig, "refusal")
     assert rig.state("n1") is MemberState.SUSPECT
     finish_check(rig, "refusal")
+    assert rig.state("n1") is MemberState.DEAD
+
+
+@pytest.mark.parametrize(
+    ("known_lag", "new_lag", "counts"),
+    [(0.0, 0.2, True), (0.0, 0.5, False), (0.6, 0.0, True), (0.3, 2.0, False)],
+)
+def test_silence_counts_as_absence_unless_an_unexpected_lag_may_explain_it(known_lag, new_lag, counts):
+    rig = idle_rig()
+    rig.node.health.woke(known_lag, rig.now)
+    rig.node.check_member("n1", rig.now)
+    finish_check(rig, "silence", late=new_lag)
+    rig.clear_records()
+    rig.advance(GRACE)
+    assert bool(rig.sent(Ping)) is counts
+
+
+@pytest.mark.parametrize(
+    ("nacks", "accepts", "ends_early"), [(3, False, True), (2, False, False), (3, True, False)]
+)
+def test_nacks_end_a_check_early_only_if_no_response_is_still_expected(nacks, accepts, ends_early):
+    rig = idle_rig()
+    rig.node.check_member("n1", rig.now)
+    rig.fire_until(PingLate)
+    (stream,) = rig.emitted(OpenStreamPing)
+    if accepts:
+        rig.node.stream_ping_accepted(stream.seq)
+    for _, relay in rig.sent(IndirectPing)[:nacks]:
+        rig.receive(Nack(stream.seq), source=relay)
+    rig.fire_until(VerdictDue)
+    assert (rig.now < stream.deadline) is ends_early
+    assert rig.node.view.suspicions["n1"].probe.deadline == rig.now
+
+
+def test_a_late_refusal_does_not_extend_a_check():
+    rig = idle_rig()
+    rig.node.check_member("n1", rig.now)
+    rig.fire_until(PingLate)
+    (stream,) = rig.emitted(OpenStreamPing)
+    rig.node.stream_ping_failed(stream.seq, "connection refused", stream.deadline - 0.001, refused=True)
+    rig.fire_until(VerdictDue)
+    assert rig.now == stream.deadline
+
+
+def test_an_ack_ends_a_verification_at_once_even_if_the_host_refuses_tcp():
+    rig = idle_rig()
+    rig.node.check_member("n1", rig.now)
+    finish_check(rig, "refusal")
+    finish_check(rig, "refusal")
+    rig.node.check_member("n1", rig.now)
+    rig.fire_until(PingLate)
+    seq = rig.emitted(OpenStreamPing)[-1].seq
+    rig.node.stream_ping_failed(seq, "connection refused", rig.now, refused=True)
+    rig.receive(Ack(seq))
+    accuse(rig, "n2")
+    assert rig.state("n1") is MemberState.SUSPECT
+
+
+def test_a_second_check_that_cannot_start_is_tried_again():
+    rig = idle_rig()
+    start = rig.now
+    rig.node.check_member("n1", rig.now)
+    finish_check(rig, "refusal")
+    rig.advance(start + GRACE - 0.01 - rig.now)
+    rig.node.check_member("n1", rig.now)  # starts too early to count, and still runs when the second is due
+    finish_check(rig, "refusal")
+    finish_check(rig, "refusal")
+    accuse(rig, "n2")
     assert rig.state("n1") is MemberState.DEAD

@@ -1,6 +1,7 @@
 """The history stays within its limits, and a damaged line does not affect other entries."""
 
 import json
+import shutil
 
 import pytest
 
@@ -84,3 +85,16 @@ def test_long_reason_is_truncated(tmp_path):
     History(tmp_path).record(b"", "x" * (history.MAX_REASON + 1), again=True)
     reason = json.loads((tmp_path / history.LOG_NAME).read_bytes())["reason"]
     assert reason == "x" * (history.MAX_REASON - 3) + "..."
+
+
+@pytest.mark.trio
+async def test_each_period_in_which_the_history_cannot_be_written_is_logged_once(tmp_path, caplog):
+    parent = tmp_path / "missing"
+    kept = History(parent / "history")
+    for number in (1, 2):
+        caplog.clear()
+        assert [await kept.record_async(b"file", "reason", True) for _ in range(2)] == [0, 0]
+        assert [record.folder for record in caplog.records] == [parent / "history"]
+        parent.mkdir()
+        assert await kept.record_async(b"file", "reason", True) == number
+        shutil.rmtree(parent)

@@ -1,5 +1,6 @@
 """Reloads of a real HAProxy are either confirmed or fail with a reason."""
 
+import errno
 from functools import partial
 
 import pytest
@@ -13,6 +14,7 @@ from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.view import ServerName
+from tests.integration.lb.sync.config_file_harness import failing
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
@@ -175,3 +177,27 @@ async def test_five_reloads_under_load_drop_no_requests(site: HAProxySite) -> No
 def test_state_file_can_be_emptied(site: HAProxySite) -> None:
     site.haproxy.reset_state_file()
     assert site.sockets.state_file.read_bytes() == EMPTY_STATE
+
+
+@pytest.mark.trio
+async def test_missing_haproxy_is_neither_ready_nor_rerouted(site: HAProxySite, autojump_clock) -> None:
+    haproxy = HAProxy(site.sockets, reload_timeout=0.1)
+    assert not await haproxy.wait_ready()
+    assert not await haproxy.reroute_old_workers()
+    assert not await haproxy.lacks_servers(parse_config(site.content({"a": DEAD})))
+
+
+def test_stale_states_are_removed_even_on_a_full_disk(site: HAProxySite, monkeypatch) -> None:
+    state_file = site.sockets.state_file
+    monkeypatch.setattr("tempfile.mkstemp", failing(errno.ENOSPC))
+    site.haproxy.reset_state_file()
+    assert not state_file.exists()
+    state_file.write_bytes(EMPTY_STATE + b"stale\n")
+    site.haproxy.reset_state_file()
+    assert state_file.read_bytes() == EMPTY_STATE
+    state_file.chmod(0o400)
+    with pytest.raises(HAProxyError, match="cannot empty the state file"):
+        site.haproxy.reset_state_file()
+    monkeypatch.setattr("tempfile.mkstemp", failing(errno.EACCES))
+    with pytest.raises(HAProxyError, match="cannot write the state file"):
+        site.haproxy.reset_state_file()

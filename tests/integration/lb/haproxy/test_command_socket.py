@@ -320,3 +320,24 @@ async def test_old_worker_has_no_requests_only_if_it_has_exited(tmp_path: Path, 
         else:
             with pytest.raises(HAProxyError, match="worker 7"):
                 await HAProxy(sockets).old_requests(current)
+
+
+@pytest.mark.parametrize(
+    ("response", "error"),
+    [
+        (b"Permission denied\n", "contains no pid"),
+        (b"Pid: 7\n", "is not a table"),
+        (b"Pid: 7\n\n1\n# be_id be_name\nnonsense\n", "invalid line: 'nonsense"),
+        (b"Pid: 7\n\n1\n# be_id be_name\n3 web 1 a\n", "invalid line in backend web"),
+    ],
+)
+async def test_damaged_server_table_is_not_taken_for_an_empty_one(tmp_path: Path, response, error) -> None:
+    async with fake_haproxy(tmp_path / "s", response + b"\n"):
+        with pytest.raises(HAProxyError, match=error):
+            await RuntimeApi(CommandSocket(tmp_path / "s", timeout=20)).table()
+
+
+async def test_rejected_digest_is_an_error(tmp_path: Path) -> None:
+    async with fake_haproxy(tmp_path / "s", b"Permission denied\n"):
+        with pytest.raises(HAProxyError, match="digest: Permission denied"):
+            await RuntimeApi(CommandSocket(tmp_path / "s", timeout=20)).set_digest("DIGEST", "abc")

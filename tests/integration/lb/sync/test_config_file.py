@@ -7,6 +7,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -465,3 +466,17 @@ def test_writer_killed_before_a_system_call_leaves_the_whole_old_or_new_file(
     assert candidates(target) == []
     file.swap(b"next\n")
     assert target.read_bytes() == b"next\n"
+
+
+@pytest.mark.parametrize("name", ["old/next.cfg", "new/haproxy.cfg"])
+def test_the_lock_follows_a_symbolic_link_to_its_new_target(tmp_path: Path, name: str) -> None:
+    for folder in ("old", "new"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / name).write_bytes(b"next")
+    (tmp_path / "link").symlink_to(name)
+    with closing(ConfigFile(tmp_path / "old/haproxy.cfg", Validator())) as file:
+        file.open()
+        file.follow_link(tmp_path / "link")
+        assert file.read() == b"next"
+        with pytest.raises(ConfigError, match="gossip-lb"):
+            ConfigFile(tmp_path / name, Validator()).open()

@@ -43,19 +43,35 @@ def test_another_process_restores_the_original_file(file: ConfigFile) -> None:
     assert file.target.read_bytes() == GOOD
     FallbackConfig(file).restore_original()
     assert file.target.read_bytes() == BROKEN
+    file.target.write_bytes(GOOD)
     FallbackConfig(file).restore_original()
-    assert file.target.read_bytes() == BROKEN
+    assert file.target.read_bytes() == GOOD
 
 
 def test_valid_file_is_left_alone(file: ConfigFile) -> None:
     file.target.write_bytes(GOOD + b"# mine\n")
-    assert install_fallback(file) == ""
+    FallbackConfig(file).install_fallback()
     assert file.target.read_bytes() == GOOD + b"# mine\n"
 
 
-def test_edit_made_while_the_fallback_is_installed_is_kept(file: ConfigFile) -> None:
+def test_edit_made_while_the_fallback_is_installed_is_kept(file: ConfigFile, caplog) -> None:
     file.target.write_bytes(BROKEN)
-    install_fallback(file)
+    FallbackConfig(file).install_fallback()
+    assert caplog.records[-1].copy.read_bytes() == BROKEN
     file.target.write_bytes(GOOD + b"# better\n")
     FallbackConfig(file).restore_original()
     assert file.target.read_bytes() == GOOD + b"# better\n"
+
+
+@pytest.mark.parametrize("missing", ["haproxy.cfg", ".lb.good"])
+def test_nothing_is_installed_unless_both_files_exist(file: ConfigFile, missing: str) -> None:
+    file.target.write_bytes(BROKEN)
+    (file.directory / missing).unlink()
+    FallbackConfig(file).install_fallback()
+    assert len(list(file.directory.iterdir())) == 1
+
+
+def test_original_that_cannot_be_read_is_logged(file: ConfigFile, caplog) -> None:
+    (file.directory / ".lb.refused").mkdir()
+    FallbackConfig(file).restore_original()
+    assert ".lb.refused" in caplog.records[-1].reason
