@@ -17,6 +17,12 @@ AREAS = {
     "tests/unit/wire": ["gossip/wire/*"],
     "tests/unit/swim": ["gossip/swim/*"],
     "tests/unit/serf": ["gossip/serf/*"],
+    "tests/unit/agent": [
+        "gossip/agent/config/image_defaults.py",
+        "gossip/agent/diagnosis/network_faults.py",
+        "gossip/agent/node/advertise.py",
+        "gossip/agent/node/seed_table.py",
+    ],
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
     "tests/unit/lb/render": ["lb/haproxy/render/*"],

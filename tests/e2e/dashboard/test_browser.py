@@ -13,7 +13,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
+import trio
 
+from tests.integration.agent.churn_harness import churned_cluster
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES
 from tests.support.agents import free_block
 from tests.support.load import Http, Traffic
@@ -207,6 +209,23 @@ def test_cluster_of_any_size_is_shown_completely_and_sorted_by_name(tmp_path, nu
         assert names == [*(f"m-{place}" for place in range(1, number)), "watcher"]
         assert viewer.faults == []
         browser.close()
+
+
+async def test_earlier_departures_are_counted_and_listed_on_request():
+    def check(where: str) -> None:
+        with playwright.sync_playwright() as driver:
+            browser = driver.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+            viewer = Viewer(browser.new_page(), where)
+            viewer.picture("departures")
+            assert "1 failed; 349 failed earlier" in viewer.page.inner_text("#summary")
+            assert viewer.page.locator("#members tr").count() == 9
+            viewer.page.click("text=Show 698 earlier departures")
+            assert viewer.page.locator("#members tr").count() == 707
+            assert viewer.faults == []
+            browser.close()
+
+    async with churned_cluster() as agent:
+        await trio.to_thread.run_sync(check, f"http://{agent.site.address}")
 
 
 def answers(page: str) -> bool:

@@ -4,7 +4,7 @@ import json
 import os
 import pty
 import subprocess
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import suppress
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -13,16 +13,11 @@ import trio
 from gossip.cli.tui.render import ViewOptions, render_screen
 from gossip.ipc.departures import MAX_PROMINENT, RECENT_DEPARTURE, earlier_departures
 from gossip.ipc.overview_bodies import MemberOverview, Overview
-from gossip.wire.address import Address, pack_address
-from gossip.wire.codec import encode
-from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, Dead
-from tests.integration.agent.harness import join, running
+from tests.integration.agent.churn_harness import LIVE, churned_cluster
 from tests.support import waiting
 from tests.support.agents import OURS, SERF
-from tests.support.isolation import free_block
 
 NOW = 1_800_000_000_000
-LIVE = [f"web-{number}" for number in range(7)]
 
 
 def overview(age):
@@ -62,30 +57,6 @@ def output_of(rpc, *words, on_terminal=False):
                 shown += chunk
     os.close(reading)
     return shown.decode()
-
-
-def add_departures(node, now, address):
-    """Let 700 members join and depart. Only the last two have departed recently."""
-    for number in range(700):
-        name = f"old-{number}"
-        alive = Alive(
-            1, name, pack_address(address.host), address.port + number, b"", bytes(PROTOCOL_VERSIONS)
-        )
-        dead = Dead(1, name, name if number % 2 else "web-1")
-        node.receive_packet([encode(alive), encode(dead)], address, now)
-        if number < 698:
-            node.member(name).changed_at -= RECENT_DEPARTURE + 1
-
-
-@asynccontextmanager
-async def churned_cluster():
-    block = free_block()
-    async with AsyncExitStack() as stack:
-        first = await stack.enter_async_context(running(LIVE[0], f"{block}.1", http=f"{block}.1:0"))
-        for number, name in enumerate(LIVE[1:], 2):
-            await join(await stack.enter_async_context(running(name, f"{block}.{number}")), first)
-        first.driver.apply(lambda node, now: add_departures(node, now, Address(f"{block}.99", 2000)))
-        yield first
 
 
 @pytest.mark.system

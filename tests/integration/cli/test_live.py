@@ -27,7 +27,9 @@ from gossip.cli.tui.render import (
 from gossip.cli.tui.traffic import worst_report
 from gossip.cli.tui.watch import after_key, clamp_scroll
 from gossip.drain.health_query import HealthLine, Severity
+from gossip.drain.holds import owner_event
 from gossip.ipc.case_bodies import HistoryEntryBody
+from gossip.ipc.client import Client
 from gossip.ipc.overview_bodies import (
     ActiveSuspicion,
     Agreement,
@@ -175,8 +177,10 @@ def test_without_a_terminal_the_cluster_is_shown_once(cluster: Agents):
 def test_top_status_and_doctor_show_a_hold_through_its_phases(cluster: Agents):
     agent = cluster.start(OURS, "web-1", "-tag", "out.shop=8001", "-tag", "svc.api=8002")
     started = int(time.time() - 3 * 3600) * 1000
-    agent.run("tags", "--set", f"hold.a=deploy running {started} 1 shop")
-    running = agent.run("doctor")
+    with Client(agent.rpc) as owner:  # without an owner, the hold would soon fail
+        owner.stream(f"user:{owner_event('a')}")
+        agent.run("tags", "--set", f"hold.a=deploy running {started} 1 shop")
+        running = agent.run("doctor")
     assert "warning: hold" not in running.stdout
     assert running.returncode == int("warning: delay: " in running.stdout)  # a busy machine causes delays
     assert "web-1: deploy of shop: running its command (started 3 h ago)" in running.stdout
