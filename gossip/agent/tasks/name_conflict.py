@@ -10,7 +10,6 @@ import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect
 from gossip.serf.queries import QueryRequest
@@ -40,18 +39,9 @@ class NameConflictVote:
         for effect in effects:
             if not isinstance(effect, NameConflict) or effect.name != self._agent.driver.node.name:
                 continue
-            if self._is_own(effect.theirs):
-                continue
             if not self._is_voting and not self._agent.is_leaving:
                 self._is_voting = True
                 self._nursery.start_soon(self._vote, effect)
-
-    def _is_own(self, address: Address) -> bool:
-        """Return whether this agent itself responds at `address`, which its previous run may have used."""
-        bound = self._agent.driver.transport.address
-        if bound.host not in UNSPECIFIED or address.port != bound.port:
-            return False
-        return source_towards(address) == address.host
 
     async def _vote(self, conflict: NameConflict) -> None:
         driver = self._agent.driver

@@ -1,6 +1,5 @@
 """Agents in network namespaces find each other, and advertise the addresses through which they did."""
 
-import signal
 
 import pytest
 
@@ -45,20 +44,6 @@ def test_configured_address_is_kept(net):
     net.start("task", *EVERYWHERE, "-advertise=172.18.0.3", f"-join={seed.host}", network=GATEWAY_NETWORK)
     eventually(lambda: "task" in seed.members(), TIMEOUT, "the join")
     assert seed.members()["task"].address == "172.18.0.3:7946"
-
-
-def test_agent_holds_no_vote_against_its_own_earlier_address(net):
-    seed = net.start("seed")
-    old = net.start("task", f"-join={seed.host}", network=["addr add 10.99.0.200/24 dev eth0"])
-    wait_for_cluster(seed, old)
-    seed.signal(signal.SIGSTOP)  # so that it does not notice the restart
-    old.process.kill()
-    old.wait(TIMEOUT)
-    task = net.start("task", *EVERYWHERE, "-advertise=10.99.0.200", after=old, log="new")
-    seed.signal(signal.SIGCONT)
-    task.run("join", seed.host)
-    eventually(lambda: "two agents use the same name" in task.log.read_text(), TIMEOUT, "the conflict")
-    assert "query_time = 1\n" in task.run("info").stdout
 
 
 def test_groups_that_start_apart_merge_when_the_name_resolves_to_both(net, tmp_path):
