@@ -110,7 +110,7 @@ class Broadcasts:
         known = retransmit_limit(self._config.swim.retransmit_mult, members)
         taken: list[bytes] = []
         for queue in self.queues:
-            if len(queue) and len(taken) < room:
+            if len(queue):
                 parts = queue.take(budget, limit, room - len(taken), known)
                 budget -= packed_size(parts)
                 taken += parts

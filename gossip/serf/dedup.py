@@ -53,7 +53,7 @@ class RecentTimes(Generic[T]):
 
     def is_known(self, time: int, thing: T, clock: int) -> bool:
         """Return whether `thing` was already seen at `time`, or is too old to be tracked."""
-        if time < self.minimum or (clock > self._size and time < clock - self._size):
+        if time < self.minimum or time < clock - self._size:
             return True
         known, things = self._ring.get(time % self._size, (time, {}))
         return known == time and thing in things

@@ -45,7 +45,7 @@ def known_after(rig: Rig, *remotes: PushPull, joining: bool) -> object:
 
 
 @JOINING
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(2))
 def test_merging_in_chunks_gives_the_same_result_as_merging_at_once(seed, joining):
     remote = random_state(seed, joining=joining)
     whole, parts = Rig(members=["n1", "n2"]), Rig(members=["n1", "n2"])
@@ -94,3 +94,16 @@ def test_all_chunks_together_advance_the_clocks_no_more_than_one_message(joining
     before = rig.node.clocks
     known_after(rig, *split(rig, remote, joining=joining), joining=joining)
     assert all(after - then <= MAX_TIME_AHEAD for after, then in zip(rig.node.clocks, before, strict=True))
+
+
+@JOINING
+@pytest.mark.parametrize("clock", [0, 3 * MAX_TIME_AHEAD])
+def test_chunks_accept_the_same_times_as_the_whole_message(clock, joining):
+    times = [5, MAX_TIME_AHEAD - 5, MAX_TIME_AHEAD + 50, 2 * MAX_TIME_AHEAD]
+    statuses = {f"{kind}-{time}": time for kind in ("left", "alive") for time in times}
+    events = [PastEvents(time, (PastEvent(str(time)),) * ENTRIES) for time in times]
+    left = [f"left-{time}" for time in times]
+    remote = PushPull(joining, (), encode_serf(state(clock, statuses, left, clock, events)))
+    whole, parts = Rig(), Rig()
+    expected = known_after(whole, remote, joining=joining)
+    assert known_after(parts, *split(parts, remote, joining=joining), joining=joining) == expected

@@ -165,6 +165,7 @@ def test_news_that_all_members_get_directly_is_forwarded_in_a_repair_round(chang
         pytest.param(lambda rig: rig.retag("n2"), id="refutation"),
         lambda rig: rig.say(JoinIntent(5, "n1"), UserEvent(5, "deploy", b"", False)),
         lambda rig: rig.say(LeaveIntent(5, "n1")),
+        lambda rig: rig.say(query(5)),
     ],
 )
 def test_other_news_is_forwarded_in_a_full_round(change):

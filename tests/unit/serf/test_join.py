@@ -6,6 +6,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf import join as join_module
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.join import MAX_ATTEMPTS, MAX_CONTACTS, MAX_JOIN_ADDRESSES
+from gossip.serf.seeds import RECHECK_PERIOD
 from gossip.wire.address import Address
 from gossip.wire.serf_messages import JoinIntent
 from tests.unit.serf.harness import ME, address_of, rig_of
@@ -221,3 +222,30 @@ def test_seed_that_reaches_only_itself_backs_off():
         contacted += len(rig.emitted(ResolveSeeds))
         fail_all(rig, error="", met_others=False)
     assert contacted <= 20
+
+
+def answer_lookups(rig, seconds):
+    """Let the seed resolve and respond for `seconds`. Return the contacts that the node has made."""
+    contacts = []
+    for _ in range(int(seconds)):
+        rig.forget()
+        rig.advance(1.0)
+        for lookup in rig.emitted(ResolveSeeds):
+            resolve(rig, lookup.attempt, SEED)
+            end_contact(rig, lookup.attempt)
+        contacts += rig.emitted(ContactSeed)
+    return contacts
+
+
+def test_the_seed_of_a_join_is_contacted_for_a_while_after_each_failure():
+    rig = rig_of("n1", "n2", "n3")
+    attempt = rig.node.join(["seed"])
+    resolve(rig, attempt, SEED)
+    end_contact(rig, attempt)
+    clocks = rig.node.clocks
+    answer_lookups(rig, 2 * RECHECK_PERIOD)
+    for name in ("n1", "n2"):
+        assert answer_lookups(rig, RECHECK_PERIOD) == []
+        rig.fail(name)
+        assert {contact.replay for contact in answer_lookups(rig, 3 * RECHECK_PERIOD)} == {True}
+    assert rig.node.clocks == clocks  # a node that still has peers sends no join intent

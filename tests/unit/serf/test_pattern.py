@@ -99,3 +99,10 @@ def test_complexity_accounts_for_repetitions(pattern, least):
 
 def test_sequential_repetitions_do_not_multiply_the_complexity():
     assert complexity("[0-9]{1,3}" * 8) < 10 * complexity("[0-9]{1,3}")
+
+
+@pytest.mark.parametrize(
+    ("cheap", "costly"), [("(ai)a.", "(?i)a."), ("a{2}b{2}", "a{9}b{2}"), ("a{,2}", "a{,9}")]
+)
+def test_flags_and_the_largest_repetition_raise_the_complexity(cheap, costly):
+    assert complexity(cheap) < complexity(costly)

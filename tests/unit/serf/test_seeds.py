@@ -82,3 +82,13 @@ def test_oldest_seed_is_evicted_at_the_limit():
     seeds.remember(["new"])
     assert len(seeds) == MAX_SEEDS
     assert (seeds.names()[0], seeds.names()[-1]) == ("1", "new")
+
+
+def test_a_seed_that_returns_to_an_earlier_address_must_respond_there_again():
+    seeds, first, second = Seeds(), Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
+    seeds.remember(["seed"])
+    for address in (first, second, first):
+        seeds.resolved({"seed": (address,)})
+        assert seeds.unseen([], 0.0) == ("seed",)
+        seeds.answered(address, 0.0)
+        assert seeds.unseen([], 0.0) == ()
