@@ -93,7 +93,7 @@ class UserEvents:
             fitting = bisect_right(ends, room)
             if fitting:
                 history.append(PastEvents(time, tuple(events[:fitting])))
-            room = max(room - ends[-1], 0)
+            room -= ends[-1]
         return tuple(history)
 
 

@@ -181,7 +181,7 @@ def count_serving(servers: Collection[TrackedServer], inputs: PolicyInputs, now:
     if any(s.is_fallback and _is_known_to_serve(s, inputs, now) for s in servers if s.holds):
         # The other servers were down. A missing check result after a restart does not show a recovery.
         serving = (s for s in serving if _is_known_to_serve(s, inputs, now))
-    return len(list(islice(serving, max(at_most, 0))))
+    return len(list(islice(serving, at_most)))
 
 
 def keep_last(

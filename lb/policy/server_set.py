@@ -334,7 +334,7 @@ class ServerSet:
     def _shortfall(self, backend: str, inputs: PolicyInputs, now: float) -> int:
         """Return how many serving servers `backend` is short of `min_backends`."""
         servers, minimum = self._remaining(self._servers.of_backend(backend)), self._config.min_backends
-        return max(0, minimum - count_serving(servers, inputs, now, minimum))
+        return minimum - count_serving(servers, inputs, now, minimum)
 
     def _find_replaced(self, staying: list[TrackedServer], inputs: PolicyInputs) -> dict[ServerKey, str]:
         """Return the servers whose address now belongs to another server, with the name of the new owner.

@@ -193,6 +193,12 @@ def literals() -> set[str]:
     return set().union(*_texts().values())
 
 
+def keywords() -> set[str]:
+    """Return the names of the keyword arguments in `gossip.run`, whose log takes its keys that way."""
+    trees = (ast.parse(file.read_text()) for file in INSTALLED.glob("gossip/run/*.py"))
+    return {node.arg for tree in trees for node in ast.walk(tree) if isinstance(node, ast.keyword)}
+
+
 # --- log ------------------------------------------------------------------------------------------------
 
 

@@ -149,4 +149,4 @@ def test_every_documented_log_key_occurs_in_the_source():
     texts = surface.literals()
     messages = [about for version in RELEASED[surface.logs] for about in version.values()]
     keys = {word for about in messages for key in about["keys"] for word in key.split("=")}
-    assert keys - texts == set()
+    assert keys - texts - surface.keywords() == set()

@@ -1,6 +1,5 @@
 """Agents in network namespaces find each other, and advertise the addresses through which they did."""
 
-
 import pytest
 
 from tests.integration.networks.hosts import (

@@ -34,6 +34,13 @@ def test_load_balancer_pings_every_second_for_a_limited_time_after_each_failure(
         assert RETURN_PINGS not in rig.node.swim.deadlines
 
 
+def test_further_failures_do_not_move_the_next_round():
+    rig = rig_with_failures(1)
+    due = rig.node.swim.deadlines.when(RETURN_PINGS)
+    rig.fail("n2")
+    assert rig.node.swim.deadlines.when(RETURN_PINGS) == due
+
+
 def test_other_members_take_turns():
     assert len(pinged(rig_with_failures(1, "web"), 300)) == pytest.approx(300 * SENDERS / 30, rel=0.4)
 

@@ -253,6 +253,15 @@ def test_vanished_host_is_removed_at_once_unless_most_hosts_are_unreachable(unre
     assert len(lb.swaps) == swaps
 
 
+def test_host_that_vanished_during_a_partition_gets_the_long_wait_afterwards():
+    lb = Balancer(*webs(3))
+    lb.lost = 9
+    vanish(lb, "web-1")
+    lb.lost = 0
+    lb.advance(SILENCE - 1.0)
+    assert lb.swaps == []
+
+
 def test_server_that_outlived_its_agent_gets_the_long_wait_in_that_failure_only():
     lb = Balancer(*webs(3))
     lb.up = set(webs(3))

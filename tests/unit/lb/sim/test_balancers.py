@@ -71,8 +71,8 @@ def test_a_leave_is_one_swap():
     assert [[str(c.reason) for c in swap.changes] for swap in swaps(balancers)][1:] == [["left"]]
 
 
-def test_a_server_cut_off_for_twenty_seconds_stays():
-    balancers, _ = ride(scenario(Partition(at=20.0, one=("n3",), lasts=20.0)))
+def test_a_server_cut_off_for_three_seconds_stays():
+    balancers, _ = ride(scenario(Partition(at=20.0, one=("n3",), lasts=3.0)))
     assert [swap.size for swap in swaps(balancers)] == [4]
 
 

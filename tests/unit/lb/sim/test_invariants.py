@@ -143,14 +143,18 @@ def test_server_that_arrives_while_the_balancer_is_down_is_not_expected_to_serve
 
 
 @pytest.mark.parametrize(
-    ("cut_off", "lasts", "others"),
-    [(("n2",), 15.0, ("n1",)), (("n2", "n3", "n4", "n5", "n6"), 50.0, ("n1",)), (("n2",), 50.0, ())],
+    ("cut_off", "at", "lasts", "others"),
+    [
+        (("n2",), 16.0, 15.0, ("n1",)),
+        (("n2", "n3", "n4", "n5", "n6"), 8.0, 50.0, ("n1",)),
+        (("n2",), 8.0, 50.0, ()),
+    ],
     ids=["for a short time", "most of the cluster", "the last server"],
 )
-def test_server_without_an_agent_serves_again_after_a_network_outage(cut_off, lasts, others):
-    healed = 8.0 + lasts
+def test_server_without_an_agent_serves_again_after_a_network_outage(cut_off, at, lasts, others):
+    healed = at + lasts
     acts = [OperatorCommand(at=8.0, what=f"kill-agent {name} 600") for name in cut_off]
-    acts += [Partition(at=8.0, one=cut_off, lasts=lasts)]
+    acts += [Partition(at=at, one=cut_off, lasts=lasts)]
     acts += [OperatorCommand(at=healed + 3.0, what=f"kill {name} 600 0") for name in others]
     tags = {"n0": BALANCER} | dict.fromkeys(("n2", *others), BACKEND | {POOL: "web"})
 
