@@ -11,8 +11,9 @@ release: committed $(BIN)/uv $(SUPPORTED_PACKAGES)  ## wheel, source archive, pa
 	rm -rf $(RELEASE_DIR)
 	$(BIN)/uv build -q --python $(BIN)/python --no-create-gitignore --out-dir $(RELEASE_DIR)
 	cp LICENSE gossip/NOTICE.txt $(if $(SUPPORTED_PACKAGES),$(PACKAGE_FILES)) $(RELEASE_DIR)
+	IMAGE_PREFIX=gossip-release images/build -q $(BUILD_FLAGS)
 	for target in $(RELEASE_IMAGES); do \
-	  docker build -q $(BUILD_FLAGS) -f images/Dockerfile --target $$target -t gossip-$$target:$(RELEASE) . || exit 1; \
+	  docker tag gossip-release-$$target gossip-$$target:$(RELEASE) && docker rmi gossip-release-$$target || exit 1; \
 	done
 	docker run --rm --network none gossip-agent:$(RELEASE) --print-config >/dev/null
 	docker run --rm --network none --entrypoint sh gossip-haproxy:$(RELEASE) -ec 'haproxy -v; gossip-lb run --print-config' >/dev/null
