@@ -1,5 +1,6 @@
 """The entry point of ``gossip``. The commands are in `gossip.cli.commands`."""
 
+import os
 import sys
 
 TYPE_CHECKING = False  # importing `typing` would delay the application of `gossip run`
@@ -20,7 +21,7 @@ def main() -> int:
         from gossip.cli.repeated_ready import repeat_check
 
         if repeat_check():
-            return 0
+            os._exit(0)  # the interpreter's shutdown would take longer than the check
     from gossip.cli.process import run_in_process
 
     return run_in_process(lambda: run(sys.argv[1:]))

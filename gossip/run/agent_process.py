@@ -81,8 +81,6 @@ class AgentProcess:
             os.dup2(self._log_fd, STDOUT)
             os.dup2(self._log_fd, STDERR)
             os.dup2(report_sink, REPORT_FD)
-            for descriptor in (STDOUT, STDERR, REPORT_FD):
-                os.set_inheritable(descriptor, True)
             for descriptor in _open_descriptors():  # the application's, such as an inherited listener
                 if descriptor > REPORT_FD:
                     os.closerange(descriptor, descriptor + 1)

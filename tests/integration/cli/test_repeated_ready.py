@@ -69,10 +69,11 @@ def saved(server, tmp_path, monkeypatch):
 def test_repeated_check_sends_its_request_without_importing_a_slow_module(saved, server):
     code = """import sys
 sys.path.insert(0, sys.argv.pop(1))
+sys.modules |= dict.fromkeys(["collections", "enum", "re", "typing", "encodings.idna"])  # their import fails
 from gossip.cli.main import main
-print(main(), *sys.modules.keys() & {"collections", "enum", "re", "typing", "encodings.idna"})"""
+main()"""
     output = subprocess.check_output([sys.executable, "-IS", "-c", code, ROOT, *ARGUMENTS], text=True)
-    assert output == "ready: the local check passes (at the first success: web in rotation at lb)\n0\n"
+    assert output == "ready: the local check passes (at the first success: web in rotation at lb)\n"
     assert server.requests == [b"GET /health HTTP/1.1\r\nHost: shop\r\nUser-Agent: gossip-deploy\r\n\r\n"]
 
 

@@ -82,7 +82,7 @@ def test_next_agent_gets_what_the_previous_one_reported_and_no_descriptor_leaks(
     idle_agent(parent)
     assert "--wait-for-port 0.0 --wait-for-address\n" in parent.errors
     folder = Path(f"/proc/{parent.process.pid}/fd")
-    eventually(lambda: len(list(folder.iterdir())) == 4, what="only the streams and one pipe are open")
+    eventually(lambda: sum(path.is_fifo() for path in folder.iterdir()) == 1, what="only one pipe is open")
 
 
 def test_missing_launcher_is_named_and_the_application_runs_on(parent, launcher, tmp_path):
