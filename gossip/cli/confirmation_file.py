@@ -1,5 +1,6 @@
 """Stores the verdict of ``gossip ready --remember``, until the container or the machine restarts."""
 
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -62,6 +63,17 @@ def save_verdict(path: Path, verdict: Confirmation | Rejection) -> None:
 
 
 def link_command_line(path: Path) -> None:
-    """Let `gossip.cli.repeated_ready` find the confirmation at `path` from this process's command line."""
-    with suppress(OSError):  # the link exists, or the next check takes longer
-        Path(link_path()).symlink_to(path.name)
+    """Let `gossip.cli.repeated_ready` find the confirmation at `path` from this process's command line.
+
+    Often only the first check has ``--wait``, so the command line without that flag gets a link too.
+    """
+    for arguments in (sys.argv[1:], _without_wait(sys.argv[1:])):
+        with suppress(OSError):  # the link exists, or the next check takes longer
+            Path(link_path(arguments)).symlink_to(path.name)
+
+
+def _without_wait(arguments: list[str]) -> list[str]:
+    if "--wait" in arguments:
+        index = arguments.index("--wait")
+        return arguments[:index] + arguments[index + 2 :]
+    return [argument for argument in arguments if not argument.startswith("--wait=")]

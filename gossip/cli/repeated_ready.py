@@ -32,7 +32,7 @@ def repeat_check() -> bool:
     try:
         from _json import make_scanner
 
-        saved, _ = make_scanner(_JsonOptions)(read_private(link_path()).decode(), 0)  # type: ignore[arg-type]
+        saved, _ = make_scanner(_JsonOptions)(read_private(link_path(sys.argv[1:])).decode(), 0)  # type: ignore[arg-type]
         confirmation = saved["confirmation"]
         if saved["boot"] != boot_id() or not all(_passes(**probe) for probe in confirmation["probes"]):
             return False
@@ -55,10 +55,10 @@ def state_path(subject: str, suffix: str) -> str:
     return f"{runtime}/gossip-ready-{os.geteuid()}/{crc32(subject.encode(errors='replace')):08x}{suffix}"
 
 
-def link_path() -> str:
-    """Return the path of the link for this process's arguments and variables."""
+def link_path(arguments: list[str]) -> str:
+    """Return the path of the link for `arguments` and this process's variables."""
     variables = sorted(item for item in os.environ.items() if item[0].startswith(("GOSSIP_", "SERF_")))
-    return state_path(ascii((sys.argv[1:], variables)), ".link")
+    return state_path(ascii((arguments, variables)), ".link")
 
 
 def read_private(path: str) -> bytes:

@@ -125,3 +125,12 @@ def test_failed_soak_counts_until_it_expires(saved):
     assert (load_verdict(saved), repeat_check()) == (rejection, False)
     save_verdict(saved, Rejection(rejection.reason, rejection.at - REJECTION_TIME))
     assert load_verdict(saved) is None
+
+
+@pytest.mark.parametrize("wait", [["--wait", "20s"], ["--wait=20s"]])
+def test_success_with_wait_is_repeated_with_and_without_it(saved, wait):
+    sys.argv[1:] = ["ready", *wait, "--remember"]
+    link_command_line(saved)
+    assert repeat_check()
+    sys.argv[1:] = ["ready", "--remember"]
+    assert repeat_check()

@@ -46,11 +46,11 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
     balancer.stop()
     host.kill_daemon()
     assert host.gossip("ready").returncode == 1
-    assert host.gossip("ready", "--remember").returncode == 0
+    assert host.gossip("ready", "--remember", "--wait=1s").returncode == 0
 
     links = list(host.folder.glob("gossip-ready-*/*.link"))
     (file,) = {link.resolve() for link in links}
-    assert len(links) == 2, "one for each command line"
+    assert len(links) == 3, "one for each command line, and one without --wait"
     saved = file.read_text()
     for unusable in (json.dumps(json.loads(saved) | {"boot": "before a restart"}), saved[:-9]):
         file.write_text(unusable)
