@@ -17,6 +17,7 @@ connection it closed without a response. A request that succeeded on a retry is 
 
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
+from math import inf
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -81,6 +82,7 @@ class ErrorRates:
         self._open: dict[ServerName, _Open] = {}
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
+        self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
 
     def observe(self, view: WorkerView) -> None:
         """Count the responses since the previous view. Those in the first view are of unknown age."""
@@ -94,6 +96,7 @@ class ErrorRates:
                 self._add(subject, increase, view.taken_at)
         for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
             del self._totals[subject], self._buckets[subject]
+            self._failed_at.pop(subject, None)
         for name in self._open.keys() - view.servers.keys():
             del self._open[name]
         # A deploy passes through maintenance. The next release must not be blamed for earlier errors.
@@ -122,7 +125,10 @@ class ErrorRates:
 
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
-        recent = {name: self.recent(name, now) for name in servers if name in self._buckets}
+        servers = [name for name in servers if name in self._totals]
+        if all(self._failed_at.get(name, -inf) <= now - WINDOW for name in servers):
+            return set()
+        recent = {name: self.recent(name, now) for name in servers}
         of_all = sum((each.attempts for each in recent.values()), NO_ATTEMPTS)
         failing = set()
         for name, responses in recent.items():
@@ -159,6 +165,8 @@ class ErrorRates:
 
     def _add(self, subject: Subject, increase: Responses, now: float) -> None:
         self._totals[subject] = self.total(subject) + increase
+        if increase.errors or increase.retried or increase.abandoned:
+            self._failed_at[subject] = now
         buckets = self._buckets.get(subject)
         if buckets is None:
             buckets = self._buckets[subject] = deque(maxlen=int(WINDOW / BUCKET_TIME) + 1)

@@ -10,11 +10,10 @@ failures twice and leaves others out, depending on the version. `lb.policy.error
 """
 
 import csv
-import re
 from collections.abc import Iterator
 from functools import lru_cache
-from itertools import chain
 from operator import itemgetter
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -38,23 +37,11 @@ COMMAND = "show stat -1 6 -1"
 FIRST_CHECK = "INI"
 """The check status of a server whose first health check has not finished."""
 MAX_CACHED_STATES = 256
+MAX_CACHED_ROWS = 512
+"""Rows that are not parsed again while they stay the same. A larger site is polled less often."""
 
-_LINE = re.compile(".+")
 _BACKEND_TYPE = "1"
 _REQUIRED_COLUMNS = ("pxname", "svname", "status", "scur")
-_OPTIONAL_COLUMNS = (
-    "type",
-    "lastchg",
-    "qcur",
-    "addr",
-    "weight",
-    "bck",
-    "throttle",
-    "cookie",
-)
-_ATTEMPT_COLUMNS = ("stot", "wretr", "wredis", "hrsp_1xx", "econ", "eresp", "srv_abrt", "cli_abrt")
-_CHECK_COLUMNS = ("check_status", "check_code", "last_chk")
-_RESPONSE_COLUMNS = ("hrsp_5xx", "hrsp_1xx", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_other")
 _IN_PROGRESS = "* "
 _CHECK_STATES = {
     "": CheckState.NONE,
@@ -69,6 +56,39 @@ _CHECK_FAILURES = {
     "L7TOUT": "response timed out",
 }
 """Words for the check statuses that HAProxy may report without a description."""
+
+
+class _Cells(NamedTuple):
+    """The cells that are read from a row, by HAProxy's names. A column that HAProxy lacks is empty."""
+
+    pxname: str
+    svname: str
+    status: str
+    scur: str
+    qcur: str
+    type: str
+    lastchg: str
+    addr: str
+    weight: str
+    bck: str
+    throttle: str
+    cookie: str
+    check_status: str
+    check_code: str
+    last_chk: str
+    hrsp_1xx: str
+    hrsp_2xx: str
+    hrsp_3xx: str
+    hrsp_4xx: str
+    hrsp_5xx: str
+    hrsp_other: str
+    stot: str
+    wretr: str
+    wredis: str
+    econ: str
+    eresp: str
+    srv_abrt: str
+    cli_abrt: str
 
 
 class _Row(Struct, frozen=True, gc=False):
@@ -97,56 +117,69 @@ async def parse(table: str) -> tuple[dict[ServerName, ServerView], dict[str, Bac
 
 
 def _parse_rows(table: str) -> Iterator[_Row]:
-    lines = (line[0] for line in _LINE.finditer(table))
-    header, first = next(lines, ""), next(lines, None)
-    if first is None:
+    lines = list(filter(None, table.split("\n")))
+    if len(lines) < 2:
         return
-    index_of = {column: position for position, column in enumerate(header.removeprefix("# ").split(","))}
     try:
-        required = itemgetter(*(index_of[column] for column in _REQUIRED_COLUMNS))
-        # Each row gets an empty last cell, which stands for the columns that this HAProxy does not have.
-        optional, check_cells, response_cells, attempt_cells = (
-            itemgetter(*(index_of.get(column, -1) for column in columns))
-            for columns in (_OPTIONAL_COLUMNS, _CHECK_COLUMNS, _RESPONSE_COLUMNS, _ATTEMPT_COLUMNS)
-        )
-        for cells in csv.reader(chain((first,), lines)):
+        positions = _positions(lines[0])
+        select, needed = itemgetter(*positions), max(positions) + 1
+        for line in lines[1:]:
+            # Few rows have quoted text, and `split` is much faster.
+            cells = next(csv.reader((line,))) if '"' in line else line.split(",", needed)
             cells.append("")
-            backend, server, status, sessions = required(cells)
-            kind, age, queued, address, weight, backup, throttle, cookie = optional(cells)
-            is_backend, has_weight = kind == _BACKEND_TYPE, weight != "0"
-            traffic, health, check = _interpret(status, has_weight, *check_cells(cells))
-            counts = response_cells(cells)
-            view = ServerView(
-                traffic,
-                health,
-                check,
-                address=address,
-                weight=int(weight or 1),
-                slow_start=int(throttle or FULL_WEIGHT),
-                requests=int(sessions) + int(queued or 0),
-                responses=sum(map(int, filter(None, counts))) if any(counts) else None,
-                errors=int(counts[0] or 0),
-                attempts=_attempts(attempt_cells(cells)),
-                status=status,
-                unchanged_for=int(age or 0),
-                is_backup=backup == "1",
-                is_excluded=_is_excluded(status, has_weight),
-                has_cookie=bool(cookie),
-                has_upgrades=counts[1] not in ("", "0"),
-            )
-            yield _Row(ServerName(backend, server), view, is_backend)
+            yield _parse_row(select(cells))
     except (LookupError, ValueError, csv.Error):
         raise HAProxyError(f"haproxy's response to 'show stat' is not a table: {table[:80]!r}") from None
 
 
-@lru_cache(maxsize=MAX_CACHED_STATES)  # on a large site, many servers are idle
-def _attempts(cells: tuple[str, ...]) -> AttemptCounters:
-    started, retries, redispatches, informational, no_connection, no_response, by_server, by_client = (
-        int(cell or 0) for cell in cells
+@lru_cache(maxsize=1)
+def _positions(header: str) -> tuple[int, ...]:
+    """Return the position of each field of `_Cells`. A missing column gets -1, for an appended empty cell."""
+    found = {column: position for position, column in enumerate(header.removeprefix("# ").split(","))}
+    return tuple(found[each] if each in _REQUIRED_COLUMNS else found.get(each, -1) for each in _Cells._fields)
+
+
+@lru_cache(maxsize=MAX_CACHED_ROWS)
+def _parse_row(selected: tuple[str, ...]) -> _Row:
+    row = _Cells._make(selected)
+    has_weight = row.weight != "0"
+    traffic, health, check = _interpret(
+        row.status, has_weight, row.check_status, row.check_code, row.last_chk
     )
-    # A retry adds to one of the two columns, or to both.
-    retried = max(retries, redispatches)
-    return AttemptCounters(started, retried, informational, no_connection + no_response, by_server, by_client)
+    counts = row.hrsp_1xx, row.hrsp_2xx, row.hrsp_3xx, row.hrsp_4xx, row.hrsp_5xx, row.hrsp_other
+    view = ServerView(
+        traffic,
+        health,
+        check,
+        address=row.addr,
+        weight=int(row.weight or 1),
+        slow_start=int(row.throttle or FULL_WEIGHT),
+        requests=int(row.scur) + int(row.qcur or 0),
+        responses=sum(map(int, filter(None, counts))) if any(counts) else None,
+        errors=int(row.hrsp_5xx or 0),
+        attempts=_attempts(row),
+        status=row.status,
+        unchanged_for=int(row.lastchg or 0),
+        is_backup=row.bck == "1",
+        is_excluded=_is_excluded(row.status, has_weight),
+        has_cookie=bool(row.cookie),
+        has_upgrades=row.hrsp_1xx not in ("", "0"),
+    )
+    return _Row(_server_name(row.pxname, row.svname), view, row.type == _BACKEND_TYPE)
+
+
+_server_name = lru_cache(maxsize=MAX_CACHED_ROWS)(ServerName)  # a dict finds the same object fastest
+
+
+def _attempts(row: _Cells) -> AttemptCounters:
+    return AttemptCounters(
+        started=int(row.stot or 0),
+        retried=max(int(row.wretr or 0), int(row.wredis or 0)),  # a retry adds to one column, or to both
+        informational=int(row.hrsp_1xx or 0),
+        faults=int(row.econ or 0) + int(row.eresp or 0),
+        server_aborts=int(row.srv_abrt or 0),
+        client_aborts=int(row.cli_abrt or 0),
+    )
 
 
 @lru_cache(maxsize=MAX_CACHED_STATES)  # most servers are in the same few states
