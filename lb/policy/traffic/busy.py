@@ -21,6 +21,7 @@ the operator's rules test, as in ``use_backend spare if { nbsrv(web) eq 0 }``: t
 """
 
 from dataclasses import dataclass
+from math import inf
 
 from lb.policy.traffic.inputs import Membership
 from lb.policy.traffic.queues import MIN_WAITING
@@ -28,29 +29,31 @@ from lb.policy.traffic.roster import Backend
 from lb.policy.traffic.states import Record
 from lb.policy.view import CheckState, ServerName, ServerView
 
+EPISODE_DELAY = 0.7
+"""Seconds of unusual delay from which the queues are watched, before any check has timed out."""
 MIN_RESPONSES = 20
-"""Servers that have sent fewer responses since a check timed out may be blocked by a few slow requests."""
-MAX_GROWTH = 1.1
-"""The factor by which the waiting requests of responding servers may grow after a check has timed out."""
-EPISODE_GAP = 60.0
-"""Seconds without a check that times out, after which a backend's growing queues are forgotten."""
+"""Servers that have sent fewer responses in an episode may be blocked by a few slow requests."""
+MAX_GROWTH = 1.05
+"""The factor by which the waiting requests of responding servers may grow in an episode."""
+EPISODE_GAP, SHEDDING_GAP = 10.0, 120.0
+"""Seconds of calm after which an episode ends, and the same if the servers have fallen behind."""
 
 
 @dataclass(slots=True)
 class _Episode:
-    """A time in which the checks of one backend time out."""
+    """A time in which requests queue on most servers of a backend, or its last servers are busy."""
 
-    seen_at: float
-    at_first: int  # the waiting requests
     served_before: int
-    most: int = 0
+    until: float = inf
+    fewest: float = inf  # waiting requests, since the servers have been responding
     is_falling_behind: bool = False
 
     def update(self, waiting: int, served: int, now: float) -> None:
-        is_responding = served - self.served_before >= MIN_RESPONSES
-        if is_responding and waiting > max(self.most, MAX_GROWTH * self.at_first + MIN_WAITING):
+        if served - self.served_before >= MIN_RESPONSES:
+            self.fewest = min(self.fewest, waiting)
+        if waiting > MAX_GROWTH * self.fewest + MIN_WAITING:
             self.is_falling_behind = True
-        self.seen_at, self.most = now, max(self.most, waiting)
+        self.until = now + (SHEDDING_GAP if self.is_falling_behind else EPISODE_GAP)
 
 
 class BusyServers:
@@ -62,9 +65,10 @@ class BusyServers:
     def to_keep_up(self, backend: Backend, membership: Membership, now: float) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
         busy = [each for each in backend.troubled if _is_busy(each, membership)]
-        if not busy or backend.rules.has_own_fallback:
+        are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
+        if not are_last and not backend.excess_delay(EPISODE_DELAY):
             return []
-        if any(is_substitute(each.view) for each in backend.records) or self._is_falling_behind(backend, now):
+        if self._is_falling_behind(backend, now) or not are_last or backend.rules.has_own_fallback:
             return []
         if any(each.view.is_usable for each in backend.records):
             return [each.name for each in busy if each.view.is_usable and each.view.check.is_changing]
@@ -73,8 +77,8 @@ class BusyServers:
     def _is_falling_behind(self, backend: Backend, now: float) -> bool:
         waiting = sum(each.waiting for each in backend.records)
         episode = self._episodes.get(backend.name)
-        if episode is None or now >= episode.seen_at + EPISODE_GAP:
-            episode = self._episodes[backend.name] = _Episode(now, waiting, backend.served)
+        if episode is None or now >= episode.until:
+            episode = self._episodes[backend.name] = _Episode(backend.served)
         episode.update(waiting, backend.served, now)
         return episode.is_falling_behind
 

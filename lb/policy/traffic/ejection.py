@@ -13,11 +13,11 @@ from functools import cached_property
 
 from gossip.backoff import Backoff
 from lb.policy.snapshot import PolicySnapshot
-from lb.policy.traffic.evidence import CONFIDENCE, SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
+from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
 from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity
 from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Event, Evidence, Experiment, Record, State
+from lb.policy.traffic.states import Change, Event, Evidence, Experiment, History, Record, State
 from lb.policy.view import ServerName
 
 BACKOFF = Backoff(10.0, 60.0)
@@ -34,6 +34,8 @@ MAX_EXTRA_FAILURES = 5
 """An ejection ends when the peers have failed this many requests more than `Experiment.tolerated` allows."""
 MIN_PEER_RESPONSES = 20
 """With affinity, the average peer must have served this many requests since the server's last success."""
+WARM_RESPONSES = 10
+"""A server is warm once it has served this many requests at times when it was not failing."""
 MIN_WARMING = 0.1
 """A warm-up is repeated if it has lowered the failure rate by this much."""
 
@@ -63,7 +65,7 @@ class EjectionRound:
             if change := self._reason_to_end(record, experiment):
                 yield self._end(record, experiment, change)
         yield from self._begin_ejections()
-        if self._ejected or any(each.history.setbacks for each in self._failing):
+        if self._ejected or any(each.state is not State.SERVING for each in self._failing):
             for queue in filter(None, (each.queue for each in self._serving)):
                 queue.distrust()
 
@@ -76,7 +78,9 @@ class EjectionRound:
 
     def _expire(self, record: Record) -> Event:
         if record.state is not State.SPARED:
-            record.history.ejections = record.history.setbacks = 0
+            record.history.ejections = 0
+            if record.history.failures is None:
+                record.history.setbacks = 0
             return record.apply(Change.EXPIRES, self._now)
         if record.change is Change.WARM_UP:
             record.history.drop_tallies()
@@ -88,17 +92,29 @@ class EjectionRound:
             return Kept.OFF
         if rules.affinity is not Affinity.NONE and not self._serves_nothing(record, evidence):
             return Kept.AFFINITY
+        has_room = self._peers_have_room(record.history)
         if record.state is State.SPARED:
             return _SPARED_FOR[record.change]
         if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
             return Kept.NEEDED
         if _count_hosts([record, *self._ejected]) > self._max_hosts:
             return Kept.LIMIT
-        return Kept.OVERLOAD if self._peer_delay > MAX_DELAY_TO_BEGIN else None
+        return None if has_room else Kept.OVERLOAD
+
+    def _peers_have_room(self, history: History) -> bool:
+        """Return whether the peers have no queues. After setbacks, they must have had none for a while."""
+        if self._peer_delay > MAX_DELAY_TO_BEGIN:
+            history.peers_queued_at = self._now
+        return self._now > history.peers_queued_at + SPARE_BACKOFF.delay(history.setbacks) / 2
 
     def _serves_nothing(self, record: Record, evidence: Evidence) -> bool:
         """Return whether all clients of the server fail, and not only one that sends many requests."""
-        if evidence.change is Change.SERVES_NOTHING:
+        if record.queue and record.queue.served_excess > SILENCE_TIME:
+            return False  # its own clients have overloaded it, and would overload the next server
+        if (
+            evidence.change is Change.SERVES_NOTHING
+            or record.history.served == record.history.served_at_ejection
+        ):
             return True
         tally = record.history.only_failures
         if tally is None or self._now < tally.since + SILENCE_TIME:
@@ -109,11 +125,9 @@ class EjectionRound:
         history = record.history
         history.drop_tallies()
         history.ejections += 1
-        served_before = history.served - (evidence.own.total - evidence.own.failed - record.waiting)
-        if history.ejections == 1 and served_before >= CONFIDENCE.min_failed:
-            history.cold_rate = 0.0
+        history.served_at_ejection = history.served
         event = record.apply(evidence.change, self._now, BACKOFF.delay(history.ejections), evidence)
-        self._ejected[record] = record.experiment = Experiment(evidence)
+        self._ejected[record] = record.experiment = Experiment(evidence, self._now)
         self._serving.remove(record)
         return event
 
@@ -139,6 +153,8 @@ class EjectionRound:
         history.overdue = record.waiting
         del self._ejected[record]
         self._serving.append(record)
+        if self._now >= experiment.began + BACKOFF.initial:
+            history.setbacks = 0  # the peers have carried the load, at least until a burst
         match change:
             case Change.SUPERSEDED:
                 return record.apply(change, self._now)
@@ -149,8 +165,6 @@ class EjectionRound:
                 history.longest_silence, duration = self._now - experiment.evidence.since, SLOW_TIME
             case Change.WARM_UP:
                 history.cold_rate, duration = experiment.evidence.own.failure_rate, WARM_UP_TIME
-            case _:
-                history.setbacks = 0
         return record.apply(change, self._now, duration)
 
     @cached_property
@@ -179,6 +193,9 @@ def _count_hosts(records: list[Record]) -> int:
 def _may_be_cold(record: Record, evidence: Evidence) -> bool:
     """Return whether a server that has failed from its start may only need requests, as to fill a cache."""
     history = record.history
-    if evidence.change is not Change.FAILS or not (history.served or history.has_joined):
+    if history.served - history.served_while_failing >= WARM_RESPONSES:
+        return False
+    is_untried = history.has_joined and not history.served
+    if evidence.change is not Change.FAILS or not (is_untried or history.served_while_failing):
         return False
     return evidence.own.failure_rate <= history.cold_rate - MIN_WARMING

@@ -37,6 +37,8 @@ def update_tallies(record: Record, backend: Backend, now: float) -> None:
         expired = min(own.failed, history.overdue)
         own -= Attempts(expired, expired)
         history.overdue = min(history.overdue - expired, record.waiting)
+    if history.failures:
+        history.served_while_failing += own.total - own.failed
     if history.failures or own.failed:
         tally = (history.failures or Tally(now)).plus(own, peers)
         stands_out = tally.own.failure_rate >= tally.peers.failure_rate + MIN_EXCESS

@@ -9,8 +9,7 @@ actions = judge.decide(results_of(probes))
 servers that fail requests, `hung` about frozen hosts, and `busy` about health checks that time out.
 """
 
-from collections.abc import Container, Mapping, Sequence
-from statistics import median_low
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -22,7 +21,7 @@ from lb.policy.traffic.ejection import EjectionRound
 from lb.policy.traffic.findings import Findings, Kept
 from lb.policy.traffic.hung import HungServers, Probes
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
-from lb.policy.traffic.roster import Backend, Roster
+from lb.policy.traffic.roster import Roster
 from lb.policy.traffic.stalls import StallDetector
 from lb.policy.traffic.states import Event, State
 from lb.policy.view import ServerName, Servers
@@ -74,7 +73,7 @@ class Judge:
                 self._events += ejections.run()
                 kept |= ejections.kept
             self._to_mark_up += self._busy.to_keep_up(backend, membership, now)
-            if delay := _overload(backend, kept):
+            if delay := backend.excess_delay(OVERLOAD_DELAY, ignored=kept):
                 overloaded[backend.name] = delay
         self.findings = Findings(kept, overloaded)
         return self._hung.probes(self._stalls.update(views, now), self._roster.records, membership, now)
@@ -110,11 +109,3 @@ class Judge:
             if self._roster.backends[server.backend].rules.retries_elsewhere
             and server.address not in with_sessions
         }
-
-
-def _overload(backend: Backend, failing: Container[ServerName]) -> float:
-    """Return the unusual delay on most working servers, or 0 if it is below `OVERLOAD_DELAY`."""
-    if not any(each.queue and each.queue.excess >= OVERLOAD_DELAY for each in backend.records):
-        return 0.0
-    delay = median_low([each.excess_delay for each in backend.serving() if each.name not in failing] or [0.0])
-    return delay if delay >= OVERLOAD_DELAY else 0.0

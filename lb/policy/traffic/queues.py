@@ -17,9 +17,9 @@ MIN_WAITING = 3
 """Fewer waiting requests are no queue."""
 PERIOD = 20.0
 """Seconds over which the delay is averaged. A queue that was empty for a whole period is forgotten."""
-LEVEL_CHANGE = 0.1
-"""The delay is level if its average changes by less than this share from one period to the next."""
-USUAL_FACTOR = 1.5
+LEVEL_CHANGE = 0.25
+"""The delay is level if its average changes by less than this share of its growth per period so far."""
+USUAL_FACTOR = 1.3
 """The usual delay varies up to this factor."""
 MAX_ARRIVALS = 600
 """Polls whose requests are remembered. At five polls a second, a delay is at most two minutes."""
@@ -29,6 +29,7 @@ class Queue:
     """The requests that wait for their response header on one server."""
 
     def __init__(self, now: float) -> None:
+        self.served_excess = 0.0  # `excess` at the last good response
         self._delay = 0.0
         self._usual = inf  # until the first good response
         self._ended = 0
@@ -37,6 +38,7 @@ class Queue:
         self._delays: list[float] = []  # of this period
         self._attempts = NO_ATTEMPTS  # of this period
         self._lowest_failure_rate = 1.0  # of any period
+        self._unusual_periods = 1  # since the last usual period began
         self._last_average = inf
 
     @property
@@ -68,13 +70,16 @@ class Queue:
             self._delay = 0.0
             arrivals.clear()
         if has_served:
+            self.served_excess = self.excess
             self._delays.append(self._delay)
             if now >= self._period_began + PERIOD:
                 self._end_period(now)
 
     def _end_period(self, now: float) -> None:
         average = sum(self._delays) / len(self._delays)
-        is_level = abs(average - self._last_average) < LEVEL_CHANGE * average
+        self._unusual_periods = self._unusual_periods + 1 if average > USUAL_FACTOR * self._usual else 1
+        growth = (average - self._usual) / self._unusual_periods
+        is_level = abs(average - self._last_average) < LEVEL_CHANGE * growth
         self._lowest_failure_rate = min(self._lowest_failure_rate, self._attempts.failure_rate)
         is_full = self._attempts.failure_rate > self._lowest_failure_rate + MIN_EXCESS
         if (is_level and not is_full) or average < self._usual:

@@ -3,8 +3,9 @@
 This is the judge's only pass over all servers. The rules read `Backend.troubled`, which is usually empty.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
+from statistics import median_low
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.holds import Kind
@@ -35,6 +36,15 @@ class Backend:
     def serving(self) -> list[Record]:
         """Return the servers that get requests, and that the judge leaves in rotation."""
         return [record for record in self.records if record.is_serving]
+
+    def excess_delay(self, minimum: float, ignored: Container[ServerName] = ()) -> float:
+        """Return the seconds of unusual delay on most serving servers, or 0 if that is below `minimum`."""
+        if not any(each.queue and each.queue.excess >= minimum for each in self.records):
+            return 0.0
+        delay = median_low(
+            [each.excess_delay for each in self.serving() if each.name not in ignored] or [0.0]
+        )
+        return delay if delay >= minimum else 0.0
 
 
 class Roster:

@@ -127,6 +127,7 @@ class Experiment:
     """An ejection, and whether the peers fail in the place of its server."""
 
     evidence: Evidence
+    began: float
     extra_failures: float = 0.0  # of the peers, beyond `tolerated`
 
     @property
@@ -148,14 +149,17 @@ class History:
 
     has_joined: bool = False  # it entered a backend that was already serving, and not through a deploy
     served: int = 0  # good responses
+    served_while_failing: int = 0  # those that came after the start of `failures`
     failures: Tally | None = None  # while it fails more attempts than its peers
     only_failures: Tally | None = None  # the part of `failures` since its last good response
     silence: Tally | None = None  # while it has waiting requests, and serves none
+    served_at_ejection: int | None = None  # `served` when it was last ejected
     overdue: int = 0  # requests from before its return that may still time out
     ejections: int = 0  # since it was last SERVING
     setbacks: int = 0  # ejections in a row that have not helped
+    peers_queued_at: float = -inf  # when queues on its peers last stood against its ejection
     longest_silence: float = 0.0  # the seconds without a response that have made it SLOW
-    cold_rate: float = inf  # its failure rate before its last warm-up, or 0 once it has worked
+    cold_rate: float = inf  # its failure rate before its last warm-up
 
     def drop_tallies(self) -> None:
         """Forget the evidence against the server."""

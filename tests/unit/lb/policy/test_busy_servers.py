@@ -80,9 +80,9 @@ def test_a_server_is_not_kept_if_its_agent_has_failed_or_the_operator_has_a_fall
     [
         pytest.param([(20, 0), (80, 0)], [A], id="slow requests block all workers"),
         pytest.param([(20, 0), (80, 0), (50, 40)], [A], id="it catches up"),
-        pytest.param([(20, 0), (24, 500)], [A], id="clients wait for their responses"),
-        pytest.param([(20, 0), (30, 40)], [], id="it falls behind"),
-        pytest.param([(20, 0), (30, 40), (20, 60)], [], id="shedding has shortened the queue"),
+        pytest.param([(20, 0), (20, 20), (24, 500)], [A], id="clients wait for their responses"),
+        pytest.param([(20, 0), (20, 20), (25, 40)], [], id="it falls behind"),
+        pytest.param([(20, 0), (20, 20), (25, 40), (20, 60)], [], id="shedding has shortened the queue"),
     ],
 )
 def test_a_busy_server_is_kept_unless_it_responds_and_still_falls_behind(counts, kept):

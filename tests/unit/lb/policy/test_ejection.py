@@ -347,3 +347,31 @@ def test_only_failing_servers_are_ejected_and_only_within_the_limits(errors, lim
         ejected = site.run(0.2)
         assert all(site.errors[name] for name in ejected)
         assert len(ejected) <= max(0, min(limit, len(errors) // 2, len(errors) - minimum))
+
+
+def test_with_sessions_a_retry_is_short_if_the_server_still_serves_nothing():
+    site = Site()
+    site.rules = {"web": BackendRules(may_eject=True, affinity=Affinity.SESSION)}
+    site.errors = {"a": 1}
+    site.run(SILENCE_TIME + BACKOFF.initial + 2)
+    assert site.changes == [Change.FAILS, Change.RETRY, Change.FAILS]
+
+
+def test_occasional_pauses_of_the_peers_interrupt_an_ejection_only_briefly():
+    site = site_that_has_ejected_a()
+    for _ in range(4):
+        site.latency = dict.fromkeys("bcd", 0.3)
+        site.run(12)
+        site.latency = dict.fromkeys("bcd", 1.8)
+        site.run(2)
+        site.latency = {}
+        assert site.run(3) == "a"
+    assert site.changes.count(Change.OVERLOAD) == 4
+
+
+@pytest.mark.parametrize(("rate", "share"), [(10, 1), (100, 0.5)])
+def test_a_server_that_worked_before_it_failed_gets_no_warm_up(rate, share):
+    site = Site(rate=rate)
+    site.errors = {"a": share}
+    site.run(20)
+    assert site.changes[:2] == [Change.FAILS, Change.RETRY]

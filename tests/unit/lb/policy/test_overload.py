@@ -3,7 +3,7 @@
 import pytest
 
 from lb.policy.traffic.states import Change, State
-from lb.sim.traffic.scenario import Balance, Fault, Host, Scenario
+from lb.sim.traffic.scenario import Balance, Fault, Host, Scenario, generate
 from lb.sim.traffic.world import MAX_LOSS, World, gain
 
 BROKEN = Host(fault=Fault.ERRORS)
@@ -87,3 +87,13 @@ def test_the_old_requests_of_a_repaired_server_do_not_eject_it_again():
 )
 def test_a_backend_is_overloaded_while_requests_wait_longer_than_usual(scenario, is_overloaded):
     assert bool(World(scenario).run().judge.findings.overloaded) is is_overloaded
+
+
+def test_a_server_that_its_own_sessions_overload_is_not_ejected():
+    scenario = site(Host(), 0.7, balance=Balance.COOKIE, bad_client=0.5)
+    assert changes(World(scenario).run()) == []
+
+
+@pytest.mark.parametrize("seed", [44, 200], ids=["peers near their capacity", "queues that grow slowly"])
+def test_the_judge_does_no_harm_with(seed):
+    assert gain(generate(seed)) > -MAX_LOSS

@@ -19,6 +19,7 @@ from gossip.drain.health_query import (
 )
 from lb.certificates.selection import Certificate, CertificateSet
 from lb.policy.error_rate import ErrorRates
+from lb.policy.traffic.findings import Findings, Kept
 from lb.policy.view import (
     BackendView,
     Check,
@@ -30,9 +31,9 @@ from lb.policy.view import (
     WorkerIdentity,
     WorkerView,
 )
-from lb.status.backends import SHARED_CAUSE, BackendJudge, headline, shares
+from lb.status.backends import KEPT_BECAUSE, SHARED_CAUSE, BackendJudge, headline, shares
 from lb.status.certificates import DAY, certificate_metrics, certificate_report
-from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
+from lb.status.metrics import MAX_SERVER_SERIES, backend_metrics, server_metrics
 from lb.status.outages import OutageKind, Outages
 from lb.status.releases import BackendReleases
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
@@ -54,7 +55,7 @@ class Site:
     """A backend ``api`` whose counters grow second by second, and the outages that are reported about it."""
 
     def __init__(self, servers: int) -> None:
-        self.now = 0.0
+        self.now, self.findings = 0.0, Findings()
         self.servers = [UP] * servers
         self.in_maintenance: set[str] = set()
         self.events: list[OutageKind] = []
@@ -82,7 +83,9 @@ class Site:
                 {"api": BackendView(self._total.total, self._total.errors)},
             )
             self._rates.observe(view)
-            backends = self._judge.health(["api"], view, self.in_maintenance, self.now)
+            self.backends = backends = self._judge.health(
+                ["api"], view, self.in_maintenance, self.now, findings=self.findings
+            )
             self.events += [event.kind for event in self._outages.observe(backends, self.now)]
         return headline(backends, [])
 
@@ -267,3 +270,22 @@ def test_response_for_top_keeps_the_worst_lines_and_counts_the_rest(lines):
         assert kept == ordered[: len(kept)]
         assert last.severity is ordered[len(kept)].severity
         assert last.text.startswith(f"{len(lines) - len(kept)} more")
+
+
+def test_an_overloaded_backend_is_a_warning_although_no_response_is_an_error():
+    site = Site(2)
+    site.findings = Findings(overloaded={"api": 6.2})
+    text = "api: 2 of 2 servers healthy (overloaded: requests wait 6 s longer than usual)"
+    assert site.run(1, (10, 0), (10, 0)) == (Severity.WARNING, text)
+    (metric,) = (each for each in backend_metrics(site.backends) if each.name.endswith("_overloaded"))
+    assert metric.samples == {"api": 1}
+
+
+@pytest.mark.parametrize("reason", Kept)
+def test_a_failing_server_in_rotation_has_a_reason(reason):
+    site = Site(2)
+    site.findings = Findings({} if reason is Kept.NO_EVIDENCE else {SERVER: reason})
+    line = site.run(3, (10, 10), (10, 0))
+    assert site.backends[0].kept == {SERVER.server: reason}
+    assert reason in KEPT_BECAUSE
+    assert ("would be overloaded" in line.text) == (reason is Kept.OVERLOAD)
