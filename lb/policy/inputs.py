@@ -23,6 +23,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     last_heard: float  # time of the last valid message from a known, unsuspected member, or -inf
     others_alive: int  # other members that are alive or suspect
     others_lost: int = 0  # failed members that may be behind a partition: `lb.policy.partition`
+    local_health: int = 0  # Lifeguard's score; above 0, other members have not responded to this node either
     # (failed, left or suspect member, its agent's host) -> the live member that now has the agent's address
     successors: Mapping[tuple[str, str], str] = {}
     healths: HealthByServer = {}  # health check results

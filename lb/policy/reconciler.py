@@ -393,6 +393,7 @@ class Reconciler:
             last_heard=node.last_heard,
             others_alive=max(0, len(members) - len(absent) - 1),
             others_lost=self._failures.count(now),
+            local_health=node.local_health,
             successors=_successors(gone, members, suspects),
             healths=healths,
             answering=frozenset(answering),

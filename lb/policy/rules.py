@@ -24,7 +24,7 @@ How long they must agree depends on the evidence:
 - If the agent and the server became unreachable together, and another member confirms that, the host has
   vanished. The wait is `VANISHED_TIME`, because gossip takes a returning host back within a second.
 - Otherwise the wait is `CONFIRMATION_TIME`. No agent would bring back a server that has outlived its agent,
-  and without a second opinion the fault may be this load balancer's own.
+  and without a second opinion, or with poor local health, the fault may be this load balancer's own.
 
 No failure is confirmed while this load balancer has lost most or all other members, because it is then
 probably the one that is cut off. The exception is a server that stopped with its agent, and whose host
@@ -320,7 +320,8 @@ def removable_at(server: TrackedServer, inputs: PolicyInputs) -> float:
     assert server.confirmed_since is not None, "the failure is not confirmed"
     health = inputs.health(server.key)
     has_vanished = health is Health.DOWN and _stopped_with_agent(server)
-    if has_vanished and server.has_second_opinion:
+    is_own_network_sound = server.has_second_opinion and inputs.local_health == 0
+    if has_vanished and is_own_network_sound:
         return server.confirmed_since + VANISHED_TIME
     return server.confirmed_since + CONFIRMATION_TIME[health]
 

@@ -49,6 +49,7 @@ class Balancer:
         self.unresponsive = set()  # members whose servers have requests and respond to none
         self.suspects = set()
         self.others, self.lost = 3, 0
+        self.local_health = 0
         self.successors = {}  # departed member -> the member whose agent now has its address
         self.isolated_since = None
         for server in servers:
@@ -63,6 +64,7 @@ class Balancer:
             probe_interval=1.0,
             last_heard=self.now if self.isolated_since is None else self.isolated_since,
             others_alive=self.others,
+            local_health=self.local_health,
             others_lost=self.lost,
             successors={(member, "10.0.0.1"): successor for member, successor in self.successors.items()},
             healths={line.key: self.health_of(line.member) for line in self.set.lines},

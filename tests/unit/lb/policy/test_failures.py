@@ -262,6 +262,17 @@ def test_host_that_vanished_during_a_partition_gets_the_long_wait_afterwards():
     assert lb.swaps == []
 
 
+def test_vanished_host_stays_while_the_balancers_local_health_is_poor():
+    lb = Balancer(*webs(3))
+    lb.local_health = 1
+    vanish(lb, "web-1")
+    lb.advance(10.0)
+    assert lb.swaps == []
+    lb.local_health = 0
+    lb.poll()
+    assert lb.changed == [["web-1"]]
+
+
 def test_server_that_outlived_its_agent_gets_the_long_wait_in_that_failure_only():
     lb = Balancer(*webs(3))
     lb.up = set(webs(3))
