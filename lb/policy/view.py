@@ -56,7 +56,10 @@ class Traffic(StrEnum):
         return self.gets_requests or self is Traffic.STANDBY
 
 
-_GETS_REQUESTS = frozenset((Traffic.ACTIVE, Traffic.BACKUP))
+# Each poll tests these for every server, and Python 3.11 looks up the members of an enum slowly.
+_GETS_REQUESTS = Traffic.ACTIVE, Traffic.BACKUP
+_DRAINED = Traffic.DRAINED, Traffic.MAINTENANCE
+_DOWN = Traffic.DOWN
 
 
 class CheckState(Enum):
@@ -165,12 +168,12 @@ class ServerView(Struct, frozen=True, gc=False):
     @property
     def is_down(self) -> bool:
         """Whether the server is marked down. This hides whether it is drained too."""
-        return self.traffic is Traffic.DOWN
+        return self.traffic is _DOWN
 
     @property
     def is_drained(self) -> bool:
         """Whether the server is drained or in maintenance."""
-        return self.traffic in (Traffic.DRAINED, Traffic.MAINTENANCE)
+        return self.traffic in _DRAINED
 
 
 class Responses(Struct, frozen=True, gc=False):

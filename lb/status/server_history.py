@@ -65,14 +65,17 @@ class ServerHistory:
     def __init__(self) -> None:
         self.events: deque[ServerEvent] = deque(maxlen=MAX_SERVER_EVENTS)
         self._states: dict[ServerName, ServerState] = {}
+        self._views: Servers = {}
 
     def observe(self, servers: Servers, now: float) -> list[ServerEvent]:
         """Record a view of the servers, and return the events since the previous view."""
         before, self._states = self._states, {}
+        views, self._views = self._views, servers
         events = []
         for name, server in servers.items():
             previous = before.get(name)
-            if (state := _next_state(previous, server)) is None:
+            state = previous if _is_unchanged(views.get(name), server) else _next_state(previous, server)
+            if state is None:
                 continue
             self._states[name] = state
             if state is previous:
@@ -83,6 +86,14 @@ class ServerHistory:
                 events.append(ServerEvent(now, name, state, previous, ""))
         self.events.extendleft(events)
         return events
+
+
+def _is_unchanged(before: ServerView | None, after: ServerView) -> bool:
+    if before is None:
+        return False
+    return (
+        before.traffic is after.traffic and before.check is after.check and before.requests == after.requests
+    )
 
 
 def _next_state(previous: ServerState | None, server: ServerView) -> ServerState | None:

@@ -235,11 +235,14 @@ class WorkerObserver:
     async def _ask_for_activity(self, command: str) -> tuple[str, str]:
         """Send `command`, note any activity, and return the responses to ``show info`` and ``show stat``."""
         response = await self._socket.ask(f"show info;{command}")
+        info, _, table = response.partition("\n\n")
+        if self._intervals and self._is_urgent():  # every poll is parsed anyway
+            self._activity, self._active_at = {}, trio.current_time()
+            return info, table
         rows = await collect_in_batches(found[0] for found in _ACTIVITY.finditer(response))
         activity = hash((*rows, *map(response.count, _CHECK_RESULTS)))
         if activity != self._activity.get(command):
             self._activity[command], self._active_at = activity, trio.current_time()
-        info, _, table = response.partition("\n\n")
         return info, table
 
 

@@ -87,7 +87,7 @@ class Roster:
             if record is None or _identity(record.planned) != _identity(server) or deploys - record.deploys:
                 record = Record(name, view, self._rates.total(name), deploys=deploys)
             causes = decisions.causes.get(server.key, ()) if server else ()
-            record.planned = server
+            record.planned, record.is_at_rest = server, False
             record.has_other_cause = any(each.cause is not Cause.EJECTED for each in causes)
             self.records[name] = record
             self.backends[name.backend].records.append(record)
@@ -100,6 +100,9 @@ class Roster:
         backend.troubled = []
         for record in backend.records:
             view = views[record.name]
+            if view is record.view and record.is_at_rest:
+                record.latest = NO_ATTEMPTS
+                continue
             self._read(record, view, now)
             is_out = record.has_other_cause or view.traffic in _UNAVAILABLE or not view.is_http
             if record.state is State.OUT:
@@ -111,7 +114,9 @@ class Roster:
             if record.latest.total and record.is_serving:
                 attempts += record.latest.total
                 failed += record.latest.failed
-            if record.is_troubled:
+            is_troubled = record.is_troubled
+            record.is_at_rest = not (is_troubled or record.queue or view.requests)
+            if is_troubled:
                 backend.troubled.append(record)
         backend.latest = Attempts(attempts, failed)
         backend.served += attempts - failed

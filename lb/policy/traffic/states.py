@@ -180,6 +180,7 @@ class Record:
     latest: Attempts = NO_ATTEMPTS  # since the previous poll
     waiting: int = 0  # requests without a response header
     queue: Queue | None = None
+    is_at_rest: bool = False  # nothing can change for it until its view does
 
     state: State = State.OUT
     change: Change = Change.SUPERSEDED  # what has led to `state`

@@ -375,3 +375,50 @@ def test_a_server_that_worked_before_it_failed_gets_no_warm_up(rate, share):
     site.errors = {"a": share}
     site.run(20)
     assert site.changes[:2] == [Change.FAILS, Change.RETRY]
+
+
+def test_half_of_the_servers_stay_in_rotation():
+    site = Site(3, max_unavailable="3")
+    site.errors = {"a": 1, "b": 1}
+    assert len(site.run(9)) == 1
+    assert list(site.kept.values()) == [Kept.NEEDED]
+
+
+def test_an_ejection_needs_peers_that_serve():
+    site = Site()
+    site.errors, site.latency = {"a": 1}, dict.fromkeys("bcd", inf)
+    site.run(4)
+    assert site.changes == []
+
+
+def test_a_retry_fails_only_a_few_requests():
+    site = site_that_has_ejected_a()
+    before = site.failed
+    site.run(BACKOFF.initial + 2)
+    assert site.failed - before == 5
+
+
+def test_a_slow_start_does_not_hide_a_later_overload():
+    site = Site()
+    for latency, seconds in (4, 5), (0.3, 45), (4, 5):
+        site.latency = dict.fromkeys("abcd", latency)
+        site.run(seconds)
+    assert "web" in site.judge.findings.overloaded
+
+
+def test_a_slow_server_that_pauses_again_is_not_ejected_again():
+    site = Site()
+    for _ in range(2):
+        site.latency = {"a": 8}
+        site.run(9)
+        site.latency = {}
+        site.run(10)
+    assert site.changes == [Change.SERVES_NOTHING, Change.RESPONDS]
+
+
+def test_one_burst_of_errors_on_the_peers_does_not_end_an_ejection():
+    site = site_that_has_ejected_a()
+    site.run(3)
+    site.errors = dict.fromkeys("abcd", 1)
+    assert site.run(0.2) == "a"
+    assert site.run(0.2) == ""
