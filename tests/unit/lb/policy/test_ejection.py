@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gossip.drain.holds import Kind, Phase
+from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
 from lb.policy.traffic.ejection import BACKOFF, PROBATION_TIME, SLOW_TIME
 from lb.policy.traffic.evidence import SILENCE_TIME
@@ -61,6 +62,7 @@ class Site(Balancer):
     def _apply(self, events):
         self.changes += [event.change for event in events]
         for event in events:
+            assert event.is_return == (event.evidence is None and event.change is not Change.SUPERSEDED)
             view, state = self.views[event.server], DRAINED if event.evidence else UP
             if not view.is_down:
                 self.views[event.server] = replace(view, traffic=state.traffic, health=state.health)
@@ -422,3 +424,9 @@ def test_one_burst_of_errors_on_the_peers_does_not_end_an_ejection():
     site.errors = dict.fromkeys("abcd", 1)
     assert site.run(0.2) == "a"
     assert site.run(0.2) == ""
+
+
+def test_the_status_stops_calling_a_server_failing_once_its_errors_are_old():
+    site = site_that_has_ejected_a()
+    assert site.error_rates.failing(site.views, site.now) == {ServerName("web", "a")}
+    assert site.error_rates.failing(site.views, site.now + WINDOW) == set()
