@@ -197,3 +197,8 @@ def test_new_server_is_added_without_its_cookie_if_the_runtime_api_rejects_cooki
     change = find_change(running, with_servers_of(wanted, running, (2, 6)), version=(2, 6))
     assert change is not None
     assert "cookie" not in change.added[0].options
+
+
+@pytest.mark.parametrize("options", ["maxconn 9 weight 6", "weight 6 maxconn 9"])
+def test_another_option_that_changes_with_the_weight_needs_a_reload(options):
+    assert find_change(file("a 10.0.0.1:80 weight 5"), file(f"a 10.0.0.1:80 {options}")) is None

@@ -154,3 +154,22 @@ def test_only_servers_that_are_ready_and_unrecorded_need_no_decision():
     table = worker(row("a", "::1", 1), row("b", "::1", 2, admin=8), row("c", "::1", 3))
     assert notable_states(WorkerRecord(), table, ()) == {B: DRAIN}
     assert notable_states(WorkerRecord(drained=(A,)), table, {C}) == {A: READY, B: DRAIN, C: READY}
+
+
+def test_an_operators_drain_right_after_a_hold_is_kept():
+    _, record = required_commands(WorkerRecord(drained=(A,), disabled=(A,)), {A: READY}, (), ())
+    commands, record = required_commands(record, {A: DRAIN}, (), ())
+    assert commands == {}
+    assert record.manual == ((A, DRAIN),)
+
+
+def test_a_removed_server_is_drained_and_keeps_an_operators_state_for_its_return():
+    before = WorkerRecord(retired=(A,), manual=((A, MAINT),))
+    commands, after = required_commands(before, {A: READY}, to_drain=(), appeared=[A], to_disable=[A])
+    assert commands == {A: DRAIN}
+    assert after.manual == before.manual
+
+
+def test_current_and_ended_drains_of_absent_servers_stay_on_record():
+    _, after = required_commands(WorkerRecord(drained=(A, B)), {}, to_drain=[B, C], appeared=())
+    assert after.drained == (A, B, C)

@@ -6,7 +6,7 @@ import trio
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.policy.health import Health
-from lb.policy.view import Traffic
+from lb.policy.view import AttemptCounters, ServerView, Traffic
 from tests.unit.lb.view.views import A, row, servers
 
 
@@ -67,3 +67,39 @@ def test_response_that_is_not_a_table_is_an_error():
 
 def test_queued_requests_count_as_in_flight():
     assert servers(row("DRAIN", scur=2, qcur=3))[A].requests == 5
+
+
+def test_each_column_reaches_its_field():
+    columns = {"pxname": "web", "svname": "a", "status": "UP", "scur": 1, "addr": "10.0.0.1:80", "weight": 2}
+    columns |= {
+        "throttle": 3,
+        "lastchg": 4,
+        "bck": 1,
+        "cookie": "a",
+        "hrsp_1xx": 5,
+        "hrsp_5xx": 6,
+        "stot": 90,
+    }
+    columns |= {"wretr": 7, "wredis": 8, "econ": 9, "eresp": 10, "srv_abrt": 11, "cli_abrt": 12}
+    table = f"# {','.join(columns)}\n{','.join(map(str, columns.values()))}\n"
+    found, backends = trio.run(show_stat.parse, table)
+    assert backends == {}
+    assert found[A] == ServerView(
+        Traffic.BACKUP,
+        Health.UNCHECKED,
+        found[A].check,
+        address="10.0.0.1:80",
+        weight=2,
+        slow_start=3,
+        requests=1,
+        responses=11,
+        errors=6,
+        status="UP",
+        unchanged_for=4,
+        is_backup=True,
+        has_cookie=True,
+        has_upgrades=True,
+        attempts=AttemptCounters(
+            started=90, retried=8, informational=5, faults=19, server_aborts=11, client_aborts=12
+        ),
+    )
