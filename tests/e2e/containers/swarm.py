@@ -64,7 +64,8 @@ class SwarmSite:
         self.append("site/stack.env", variables)
         self.type(deploy)
         self.wait_for_rotation()
-        assert self.type(check).count('{"host"') == len(self.balancers)
+        # The status warns until the load balancer has given up on the servers of the Compose site.
+        wait_until(lambda: self.type(check).count('{"host"') == len(self.balancers), "the status is OK")
 
     def scale(self, replicas: int) -> None:
         _, deploy, _ = blocks(PAGE, "Start the stack")
