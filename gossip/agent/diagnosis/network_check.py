@@ -13,6 +13,7 @@ from gossip.agent.node.join import failure_outcome
 from gossip.agent.node.seed_table import SILENT_AFTER, Outcome
 from gossip.agent.node.symptoms import RECENT
 from gossip.agent.node.transport import connect
+from gossip.drain.protocol import TAG
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.wire.address import Address
@@ -49,9 +50,10 @@ class NetworkCheck:
         """Return a finding for each member that is running, but does not ack UDP pings."""
         names = {*self._driver.symptoms.tcp_only, *(name for name, _ in self._history)} - {self._node.name}
         findings = []
-        for name in sorted(names):
-            member = self._node.member(name)
-            if member is None or member.status is MemberStatus.LEFT:
+        members = filter(None, map(self._node.member, names))
+        # Load balancers come first, because the summary keeps only the first finding of a kind.
+        for member in sorted(members, key=lambda member: (TAG not in member.tags, member.name)):
+            if member.status is MemberStatus.LEFT:
                 continue
             link = self._tcp_only_link(member) or self._unreachable_link(member)
             if link is not None and (finding := link_fault(link)) is not None:

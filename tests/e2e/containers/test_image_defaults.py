@@ -14,7 +14,7 @@ def test_secret_is_the_key_and_an_unreadable_secret_is_an_error(starter, tmp_pat
     mount = ("-v", f"{key}:/run/secrets/gossip_key:ro")
     key.chmod(0o444)
     with starter(target).start(options=mount) as container:
-        eventually(lambda: "encrypted=true" in container.logs, 60, lambda: container.logs)
+        eventually(lambda: "encrypted=True" in container.logs, 60, lambda: container.logs)
     key.chmod(0)
     with starter(target).start(options=mount) as container:
         eventually(lambda: not container.is_running, 60, "the container ends")
