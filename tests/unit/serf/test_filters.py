@@ -130,3 +130,7 @@ def test_arbitrary_filters_are_decoded_or_rejected_as_too_many(filters, effort):
         assert len(read_filters(filters, effort)) == len(filters)
     except RemoteProtocolError:
         assert len(filters) * FILTER_EFFORT > effort
+
+
+def test_even_a_filter_without_a_pattern_costs_effort():
+    assert effort_of([NodeFilter(("n1",))] * 3, {}) == 3 * FILTER_EFFORT

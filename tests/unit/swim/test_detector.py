@@ -651,6 +651,8 @@ def test_a_probe_that_ends_early_does_not_raise_the_probe_rate():
     started = rig.now
     rig.fire_until(PingLate)
     rig.node.stream_ping_failed(ping.seq, "connection refused", rig.now, refused=True)
+    rig.fire_until(VerdictDue)
+    assert rig.now < started + rig.config.probe_interval
     rig.begin_probe()
     assert rig.now == started + rig.config.probe_interval
 

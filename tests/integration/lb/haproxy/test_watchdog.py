@@ -54,7 +54,6 @@ async def test_only_the_servers_of_the_last_complete_heartbeat_return(site):
         for fail_after, heartbeats in ((exit_after, last), (hang_after, outdated + last + outdated[:-2])):
             await site.haproxy.runtime.set_states([EJECTED, DEPLOYING], AdminState.DRAIN)
             await site.haproxy.save_states(dict.fromkeys([EJECTED, DEPLOYING], AdminState.DRAIN))
-            state_file.chmod(0o640)  # HAProxy may run as another user
             rows = state_file.read_text().splitlines()
             (ejected_row,) = [row for row in rows if " ejected " in row]
 
@@ -62,7 +61,6 @@ async def test_only_the_servers_of_the_last_complete_heartbeat_return(site):
 
             assert await drained(site) == {DEPLOYING}
             assert state_file.read_text().splitlines() == [row for row in rows if row != ejected_row]
-            assert state_file.stat().st_mode & 0o777 == 0o640
 
         state_file.unlink()
         hang_after(outdated)
@@ -71,8 +69,10 @@ async def test_only_the_servers_of_the_last_complete_heartbeat_return(site):
 
 def test_a_stopped_haproxy_does_not_start_with_the_ejections(site):
     site.sockets.state_file.write_text("1\n3 web 1 ejected 10.0.0.1\n")
+    site.sockets.state_file.chmod(0o640)  # HAProxy may run as another user
     hang_after(heartbeat(site, EJECTED))
     assert site.sockets.state_file.read_text() == "1\n"
+    assert site.sockets.state_file.stat().st_mode & 0o777 == 0o640
 
 
 def test_the_state_file_is_not_replaced_without_an_ejection(site):

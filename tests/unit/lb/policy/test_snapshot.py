@@ -109,3 +109,12 @@ def test_a_suspects_server_is_removed_once_another_agent_has_its_address():
     assert len(site.decide().plan.servers) == 2
     site.rig.suspect("n1", 2)
     assert [server.member for server in site.decide().plan.servers] == ["n2"]
+
+
+def test_a_push_pull_asks_for_a_decision_because_it_may_end_an_isolation():
+    site = Site()
+    site.observe()
+    assert not site.is_due
+    site.rig.merge()
+    site.observe()
+    assert site.is_due
