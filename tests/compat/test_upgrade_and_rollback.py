@@ -39,7 +39,9 @@ def change_key(agent: Agent) -> None:
 
 
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second, third, fourth, fifth = (program_of(version, tmp_path / version) for version in RELEASED)
+    first, second, third, fourth, fifth, sixth = (
+        program_of(version, tmp_path / version) for version in RELEASED
+    )
     with agents(tmp_path) as cluster:
         running = [
             cluster.start(program, name, *options(tmp_path, name))
@@ -54,6 +56,7 @@ def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path
             (fourth, 0),
             (OURS, 0),
             (fifth, 1),
+            (sixth, 1),
             (second, 1),
         ]
         for step, (program, number) in enumerate(steps):

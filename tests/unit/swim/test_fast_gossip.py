@@ -5,6 +5,7 @@ from itertools import combinations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.swim.config import SwimConfig, fast_fanout, transmissions
 from gossip.swim.fast_gossip import MAX_BURST_ROUNDS, QUIET_PERIOD, REPAIR_FANOUT
@@ -40,6 +41,11 @@ def test_new_broadcast_goes_to_several_members_at_once_and_a_duplicate_to_none()
     rig.clear_records()
     rig.receive(rig.member("n1").alive)
     assert rig.packets() == []
+
+
+@pytest.mark.parametrize("change", [{"direct_rate": 0}, {"max_recipients": len(PEERS) - 1}])
+def test_update_gets_a_full_round_if_direct_sends_do_not_reach_all_members(change):
+    assert len(sent_at_once(rested(replace(LAN, **change)))) == fast_fanout(32)
 
 
 def test_refutation_gets_a_full_round():

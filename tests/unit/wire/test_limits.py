@@ -20,7 +20,7 @@ from gossip.wire import (
     ("limit", "number"),
     [
         (address.MAX_PORT, 65_535),
-        (address.ADDRESS_CACHE_SIZE, 2_048),
+        (address.ADDRESS_CACHE_SIZE, 16_384),
         (codec.MAX_GOSSIP_BYTES, 2_048),
         (codec.GOSSIP_CACHE_SIZE, 1_024),
         (coordinate_codec.MAX_ERROR, 1.5),
