@@ -12,6 +12,7 @@ services:
     image: ${WEB_IMAGE:-gossip-web}
     secrets: [gossip_key] # readable by every user in the container; set uid and mode as below to prevent that
     environment:
+      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # images before 0.4 do not use the secret by default
       GOSSIP_SERVICES: ${SERVICES:-web=8000}
     # A new task has three tries to get into rotation, 90 s in all. After one success, only its port is checked.
     healthcheck:
@@ -31,6 +32,7 @@ services:
     <<: *member
     image: ${HAPROXY_IMAGE:-gossip-haproxy}
     secrets: [{source: gossip_key, uid: "1000", mode: 0400}]
+    environment: {GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key}
     read_only: true
     cap_drop: [ALL]
     volumes:
