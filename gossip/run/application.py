@@ -22,6 +22,7 @@ class Application:
         self._pid = pid
         self._watched = {pid}
         self._programs = {pid}
+        self._background: list[int] = []  # they get SIGTERM when the programs have exited
         self._stop_signal = 0
         self._children_at_stop: list[int] = []
         self._returncode = 0
@@ -69,17 +70,20 @@ class Application:
             for child in filter(_is_child, self._children_at_stop):
                 if child not in self._watched:
                     self._stop(Recipients(read_processes(child), child, self._stop_signal))
+        # A program needs its helpers while it shuts down, and it may survive the signal.
+        if not any(map(_is_child, self._programs)):
+            while self._background:
+                send_signal(self._background.pop(), signal.SIGTERM)
 
     def _stop(self, recipients: Recipients) -> None:
         for pid, ending in recipients.shells:
             send_signal(pid, ending)
             if ending == signal.SIGTERM:
                 _wait_for_exit(pid)  # or the dying shell could still collect the server's exit code
-        for pid in recipients.background:
-            send_signal(pid, signal.SIGTERM)
         for pid in recipients.programs:
             send_signal(pid, self._stop_signal)
         self._programs.update(recipients.programs)
+        self._background += recipients.background
         shells = [pid for pid, _ in recipients.shells]
         found = [*shells, *recipients.programs, *recipients.background, *recipients.filters]
         self._watched.update(found)

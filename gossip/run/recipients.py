@@ -61,7 +61,7 @@ class Recipients:
         shells: The shells between `pid` and `programs`, outermost first, each with the signal that ends it.
             A stop must end them, or they would go on to their next command.
         background: Commands of those shells that ignore the signal, as ``COMMAND &`` ignores SIGINT and
-            SIGQUIT. A stop sends them SIGTERM.
+            SIGQUIT. A stop sends them SIGTERM when the `programs` have exited.
         filters: The later commands of a pipeline, such as ``tee``. They exit when their input ends, and a
             signal would break the server's output while it finishes its requests.
     """
