@@ -417,10 +417,9 @@ class Agent:
         """The component that names network layouts in which the cluster cannot work."""
         from gossip.agent.diagnosis.network_check import NetworkCheck  # rarely needed
 
-        seeds = dict.fromkeys((*self.config.start_join, *self.config.retry_join))
-        return NetworkCheck(
-            self.driver, self.cases, [seed for seed in seeds if seed not in self.cached_seeds]
-        )
+        # A seed of --join is needed only for the start, and its host may have been retired since.
+        seeds = [seed for seed in dict.fromkeys(self.config.retry_join) if seed not in self.cached_seeds]
+        return NetworkCheck(self.driver, self.cases, seeds)
 
     @cached_property
     def agreement(self) -> "ConsistencyCheck":

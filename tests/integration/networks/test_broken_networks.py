@@ -38,6 +38,16 @@ def test_silent_seed_address_is_named_but_not_a_container_without_an_agent(net, 
     eventually(lambda: "seed" not in web.run("status").stdout, TIMEOUT, "the warning to end")
 
 
+def test_retired_seed_of_a_single_join_is_no_network_fault(net, tmp_path):
+    names, seed = Names(tmp_path), net.start("seed")
+    names.resolve_seed_to(seed.host)
+    web = net.start("web", *WEB, "-join=gossip", starter=names.starter)
+    wait_for_cluster(seed, web)
+    names.resolve_seed_to("10.99.0.77")
+    doctor = web.run("doctor")
+    assert doctor.returncode == 0, doctor.stdout
+
+
 def test_seed_without_an_address_is_named(net, tmp_path):
     web = net.start("web", *WEB, "-retry-join=gossip", starter=Names(tmp_path).starter)
     assert_named(web, "its seed gossip resolves to no address")
