@@ -3,7 +3,6 @@
 from collections import deque
 from heapq import heapreplace
 from math import inf
-from random import Random
 
 from msgspec import Struct
 
@@ -21,16 +20,17 @@ class Request(Struct, frozen=True, gc=False):
     is_idempotent: bool
     is_broken: bool  # it gets a 500 from any server
     is_long_poll: bool
+    size: float  # its work, as a multiple of a server's average service time
+    luck: float  # from 0 to 1; a fault affects it if the fault's share is higher
 
 
 class Application:
     """The application on one host."""
 
-    def __init__(self, host: Host, rng: Random) -> None:
+    def __init__(self, host: Host) -> None:
         self.host = host
         self.received = 0
         self._has_fault = host.fault is not Fault.NONE
-        self._random = rng.random
         self._free_at = [0.0] * host.workers  # a heap
         self._queue = deque[float]()  # when each queued request gets a worker
 
@@ -49,7 +49,7 @@ class Application:
     def accept(self, request: Request, now: float) -> tuple[float, Outcome]:
         """Return when and how the application ends `request`."""
         self.received += 1
-        fault = self._fault(now) if self._has_fault else None
+        fault = self._fault(request, now) if self._has_fault else None
         if fault is None:
             return self._work(request, now)
         if fault in (Fault.HANGS, Fault.FROZEN):
@@ -67,17 +67,17 @@ class Application:
         if len(queue) >= self.host.max_queue:
             return now, Outcome.ERROR
         start = max(now, self._free_at[0])
-        end = start + self.host.service_time * (0.5 + self._random())
+        end = start + self.host.service_time * request.size
         queue.append(start)
         heapreplace(self._free_at, end)
         return end, Outcome.ERROR if request.is_broken else Outcome.SUCCESS
 
-    def _fault(self, now: float) -> Fault | None:
-        """Return the fault that affects the next request."""
+    def _fault(self, request: Request, now: float) -> Fault | None:
+        """Return the fault that affects `request`."""
         host = self.host
         if not host.begins <= now < host.ends:
             return None
         share = 1.0 if host.fault is Fault.FROZEN else host.share
         if host.fault is Fault.COLD:
             share *= 1 - self.received / host.warm_after
-        return host.fault if self._random() < share else None
+        return host.fault if request.luck < share else None

@@ -9,7 +9,6 @@ from heapq import heapify, heappop, heappush
 from itertools import count
 from math import inf
 from operator import attrgetter
-from random import Random
 
 from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, ServerView, Traffic
 from lb.sim.haproxy import FALL, FASTINTER, INTER, RETRIES
@@ -76,9 +75,7 @@ class Proxy:
 
     def __init__(self, scenario: Scenario) -> None:
         self.servers = {
-            ServerName(BACKEND, f"web-{number}"): ProxyServer(
-                Application(host, Random(f"{scenario.seed}/{number}"))
-            )
+            ServerName(BACKEND, f"web-{number}"): ProxyServer(Application(host))
             for number, host in enumerate(scenario.hosts, 1)
         }
         self.served = Counter[int]()  # the good responses in time, by the second of their request

@@ -120,4 +120,5 @@ def _generate_requests(scenario: Scenario) -> Iterator[Request]:
             is_bad_client = random() < scenario.bad_client
             client = -1 if is_bad_client else int(CLIENTS * (now / SESSION_TIME + random()))
             is_broken = is_bad_client or random() < scenario.shared_errors
-            yield Request(now, client, random() < IDEMPOTENT_SHARE, is_broken, random() < scenario.long_polls)
+            is_idempotent, is_long_poll = random() < IDEMPOTENT_SHARE, random() < scenario.long_polls
+            yield Request(now, client, is_idempotent, is_broken, is_long_poll, 0.5 + random(), random())
