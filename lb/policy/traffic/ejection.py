@@ -8,8 +8,10 @@ queues have emptied. An ejection that helps ends after `BACKOFF`, to see whether
 `lb.policy.traffic.evidence` finds the failing servers. `Kept` lists the reasons not to eject one.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
+from math import inf
+from operator import attrgetter
 
 from gossip.backoff import Backoff
 from lb.policy.snapshot import PolicySnapshot
@@ -26,8 +28,10 @@ SPARE_BACKOFF = Backoff(2.0, 40.0)
 """Seconds until an ejection that has not helped is repeated. The first may have met only a short pause."""
 PROBATION_TIME, SLOW_TIME = 60.0, 300.0
 """Seconds that `State.PROBATION` and `State.SLOW` last."""
-MAX_DELAY_TO_BEGIN, MAX_DELAY = 0.3, 0.7
-"""Seconds of unusual delay on the peers above which no ejection begins, and above which an ejection ends."""
+MAX_DELAY = 0.7
+"""Seconds of unusual delay on the peers above which an ejection ends."""
+CALM_TIME = 40.0
+"""Seconds for which the peers must have had no queues before an ejection that has little to gain."""
 IGNORED_PEERS = 0.1
 """This share of the peers may have any delay. In a large backend, some server always pauses."""
 MAX_EXTRA_FAILURES = 5
@@ -92,20 +96,22 @@ class EjectionRound:
             return Kept.OFF
         if rules.affinity is not Affinity.NONE and not self._serves_nothing(record, evidence):
             return Kept.AFFINITY
-        has_room = self._peers_have_room(record.history)
         if record.state is State.SPARED:
             return _SPARED_FOR[record.change]
         if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
             return Kept.NEEDED
         if _count_hosts([record, *self._ejected]) > self._max_hosts:
             return Kept.LIMIT
-        return None if has_room else Kept.OVERLOAD
+        return None if self._peers_have_room(record.history, evidence) else Kept.OVERLOAD
 
-    def _peers_have_room(self, history: History) -> bool:
-        """Return whether the peers have no queues. After setbacks, they must have had none for a while."""
-        if self._peer_delay > MAX_DELAY_TO_BEGIN:
-            history.peers_queued_at = self._now
-        return self._now > history.peers_queued_at + SPARE_BACKOFF.delay(history.setbacks) / 2
+    def _peers_have_room(self, history: History, evidence: Evidence) -> bool:
+        """Return whether the peers have had no queues for long enough to risk an ejection."""
+        if self._backend.rules.affinity is Affinity.NONE:
+            calm_time = CALM_TIME * (1 - evidence.own.failure_rate)
+        else:
+            calm_time = CALM_TIME  # sessions that have moved stay on the peers after the ejection
+        calm_time = max(calm_time, SPARE_BACKOFF.delay(history.setbacks) / 2)
+        return self._now > self._worst_of_peers(attrgetter("queued_at")) + calm_time
 
     def _serves_nothing(self, record: Record, evidence: Evidence) -> bool:
         """Return whether all clients of the server fail, and not only one that sends many requests."""
@@ -180,10 +186,16 @@ class EjectionRound:
     @cached_property
     def _peer_delay(self) -> float:
         """The longest unusual delay on the working servers, in seconds."""
-        delays = sorted(
-            (each.excess_delay for each in self._serving if each not in self._failing), reverse=True
-        )
-        return delays[int(IGNORED_PEERS * len(delays))] if delays else 0.0
+        return self._worst_of_peers(attrgetter("excess_delay"))
+
+    def _worst_of_peers(self, measure: Callable[[Record], float]) -> float:
+        """Return the highest `measure` among the peers, apart from `IGNORED_PEERS`.
+
+        A failing server's requests may wait because of its fault, so it counts only if all peers are failing.
+        """
+        working = [each for each in self._serving if each not in self._failing]
+        values = sorted(map(measure, working or self._serving), reverse=True)
+        return values[int(IGNORED_PEERS * len(values))] if values else -inf
 
 
 def _count_hosts(records: list[Record]) -> int:

@@ -15,6 +15,8 @@ from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
 
 MIN_WAITING = 3
 """Fewer waiting requests are no queue."""
+NOTICEABLE_DELAY = 0.3
+"""Seconds of unusual delay that show that a server has no room for more requests."""
 PERIOD = 20.0
 """Seconds over which the delay is averaged. A queue that was empty for a whole period is forgotten."""
 LEVEL_CHANGE = 0.25

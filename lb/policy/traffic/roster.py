@@ -14,7 +14,7 @@ from lb.policy.plan import Server
 from lb.policy.rotation import Cause
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import BackendRules
-from lb.policy.traffic.queues import MIN_WAITING, Queue
+from lb.policy.traffic.queues import MIN_WAITING, NOTICEABLE_DELAY, Queue
 from lb.policy.traffic.states import Change, Event, History, Record, State
 from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
 
@@ -137,6 +137,8 @@ class Roster:
             return
         queue = record.queue or Queue(now)
         queue.update(record.waiting, record.latest, now)
+        if queue.excess > NOTICEABLE_DELAY:
+            record.queued_at = now
         record.queue = None if queue.is_unused(now) else queue
 
 

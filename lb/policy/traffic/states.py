@@ -157,7 +157,6 @@ class History:
     overdue: int = 0  # requests from before its return that may still time out
     ejections: int = 0  # since it was last SERVING
     setbacks: int = 0  # ejections in a row that have not helped
-    peers_queued_at: float = -inf  # when queues on its peers last stood against its ejection
     longest_silence: float = 0.0  # the seconds without a response that have made it SLOW
     cold_rate: float = inf  # its failure rate before its last warm-up
 
@@ -180,6 +179,7 @@ class Record:
     latest: Attempts = NO_ATTEMPTS  # since the previous poll
     waiting: int = 0  # requests without a response header
     queue: Queue | None = None
+    queued_at: float = -inf  # when its requests last waited noticeably longer than usual
     is_at_rest: bool = False  # nothing can change for it until its view does
 
     state: State = State.OUT

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gossip.drain.holds import Kind, Phase
 from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
-from lb.policy.traffic.ejection import BACKOFF, PROBATION_TIME, SLOW_TIME
+from lb.policy.traffic.ejection import BACKOFF, CALM_TIME, PROBATION_TIME, SLOW_TIME
 from lb.policy.traffic.evidence import SILENCE_TIME
 from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
@@ -175,6 +175,24 @@ def test_a_server_returns_to_overloaded_peers_and_stays_until_their_queues_have_
     site.latency = {}
     assert site.run(5) == "a"
     assert site.judge.findings.overloaded == {}
+
+
+@pytest.mark.parametrize(
+    ("share", "affinity", "waits"),
+    [(1, Affinity.NONE, False), (0.3, Affinity.NONE, True), (1, Affinity.SESSION, True)],
+)
+def test_after_a_peak_an_ejection_waits_if_it_gains_little_or_moves_sessions(share, affinity, waits):
+    site = Site()
+    site.rules = {"web": BackendRules(may_eject=True, affinity=affinity)}
+    for latency in (0.3, 2, 0):
+        site.latency = dict.fromkeys("bcd", latency)
+        site.run(3)
+    site.errors = {"a": share}
+    site.run(15)
+    assert site.kept == ({"a": Kept.OVERLOAD} if waits else {})
+    assert (Change.FAILS in site.changes) is not waits
+    site.run(CALM_TIME - 15)
+    assert Change.FAILS in site.changes
 
 
 def test_one_slow_peer_among_many_does_not_end_an_ejection():

@@ -94,6 +94,10 @@ def test_a_server_that_its_own_sessions_overload_is_not_ejected():
     assert changes(World(scenario).run()) == []
 
 
-@pytest.mark.parametrize("seed", [44, 200], ids=["peers near their capacity", "queues that grow slowly"])
+@pytest.mark.parametrize(
+    "seed",
+    [44, 200, 311],
+    ids=["peers near their capacity", "queues that grow slowly", "a last peer that has failed too"],
+)
 def test_the_judge_does_no_harm_with(seed):
     assert gain(generate(seed)) > -MAX_LOSS
