@@ -34,8 +34,8 @@ class Balancer(Protocol):
         """Return the results of the load balancer's health checks. A missing server is `Health.UNKNOWN`.
 
         The result decides when the server of a failed member is removed. A `Health.DOWN` server is removed at
-        once if it refuses connections, and otherwise after 30 s. A `Health.UNCHECKED` server is removed after
-        60 s. Any other server stays.
+        once if it refuses connections or its host has vanished, and otherwise after 30 s.
+        A `Health.UNCHECKED` server is removed after 60 s. Any other server stays.
         """
         ...
 
