@@ -96,9 +96,21 @@ def test_median_is_one_of_the_stored_samples(rtts):
     assert past == tuple(rtts[-FILTER_SIZE:])
 
 
-def test_adjustment_is_ignored_if_it_makes_the_distance_negative():
-    near, far = at(0.0, adjustment=-0.3), at(0.1, adjustment=-0.3)
-    assert estimate(near, far) == pytest.approx(0.1 + 2 * MIN_HEIGHT, abs=1e-9)
+@pytest.mark.parametrize("adjustment", [-0.5, -0.25])
+def test_adjustment_is_ignored_unless_the_distance_stays_positive(adjustment):
+    near, far = (at(x, adjustment=adjustment, height=0.125) for x in (0.0, 0.25))
+    assert estimate(near, far) == 0.5
+
+
+@pytest.mark.parametrize("axis", range(DIMENSIONS))
+def test_each_axis_counts_for_the_distance(axis):
+    assert estimate(at(height=0.0), at(*[0.0] * axis, -0.25, height=0.0)) == 0.25
+
+
+def test_two_members_without_any_error_do_not_move_each_other():
+    client = client_at(at(0.001, error=0.0))
+    client.update(at(0.5, error=0.0), 0.0)
+    assert client.coordinate.vec == pytest.approx(at(0.001).vec)
 
 
 def test_an_estimate_is_in_whole_nanoseconds():
@@ -140,6 +152,10 @@ def test_invalid_coordinate_is_reset_to_the_origin_and_counted():
     client.update(at(0.0, error=0.0), MAX_RTT * 3)  # farther than any measurement
     assert client.coordinate == ORIGIN
     assert client.resets == 1
+    new = client_at()
+    for each in (client, new):
+        each.update(at(0.01), 0.02)
+    assert client.coordinate == new.coordinate
 
 
 @given(measurements)

@@ -114,6 +114,13 @@ def test_large_cluster_gets_a_limited_number_of_datagrams(role):
     assert len(set(names)) == len(names) == MAX_RECIPIENTS
 
 
+@pytest.mark.parametrize(("spare", "others"), [(-1, 0), (0, 0), (1, 1), (5, 4)])
+def test_other_members_get_only_the_tokens_beyond_the_reserve(spare, others):
+    rig = rig_with(7, rate=(RESERVE_PER_BALANCER + 1) * len(BALANCERS) + spare)
+    send_event(rig)
+    assert len(recipients(rig)) == len(BALANCERS) + others
+
+
 def test_burst_stops_for_other_members_before_load_balancers_and_recovers():
     rig = rig_with(4, rate=RESERVE_PER_BALANCER * len(BALANCERS) + 6)
     sent = []

@@ -5,6 +5,7 @@ import pytest
 from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished, QueryReceived
+from gossip.serf.filters import FILTER_EFFORT, MAX_EFFORT
 from gossip.serf.queries import NO_REBROADCAST, WANTS_ACK, QueryRequest
 from gossip.serf.tags import encode_tags
 from gossip.wire.msgpack_compat import unpack_value
@@ -38,6 +39,16 @@ def test_sender_also_receives_its_own_query():
     rig.node.respond(received.query, b"1 day", rig.now)
     assert rig.emitted(QueryAcked) == [QueryAcked(token, ME)]
     assert rig.emitted(QueryAnswered) == [QueryAnswered(token, ME, b"1 day")]
+
+
+def test_each_own_query_may_use_the_whole_budget_for_its_filters():
+    rig = Rig(SerfConfig(query_size_limit=1300))
+    tags = {f"{number:02}": "" for number in range(MAX_EFFORT // FILTER_EFFORT * 2 // 3)}
+    for _ in range(2):
+        send_query(rig, tags=tags)
+    assert len(rig.emitted(QueryReceived)) == 2
+    with pytest.raises(LocalProtocolError, match="cannot query: too many query filters"):
+        send_query(rig, tags=tags | {f"x{name}": "" for name in tags})
 
 
 def test_responses_are_emitted_until_the_deadline():

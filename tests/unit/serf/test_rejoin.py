@@ -259,8 +259,11 @@ def test_push_pull_that_shows_a_failed_member_alive_triggers_a_follow_up():
     rig.fail("n2")
     rig.forget()
     rig.merge(None, row("n1"), row(ME, state=DEAD), initiated=True)
-    rig.advance(FOLLOW_UP_DELAY)
-    assert "n1" in tried(rig)
+    rig.node.swim.deadlines.cancel(REJOIN)
+    rig.advance(FOLLOW_UP_DELAY / 2)
+    rig.merge(None, row("n2"), initiated=True)  # one follow-up is enough
+    rig.advance(FOLLOW_UP_DELAY / 2)
+    assert rig.emitted(OpenPushPull) == [OpenPushPull(address_of("n1"), "n1", join=False)]
 
 
 def test_push_pull_that_shows_no_failed_member_alive_triggers_no_follow_up():
@@ -432,4 +435,4 @@ def test_restarted_node_with_peers_always_tries_its_lost_members():
     rig.meet("n1")
     rig.forget()
     rig.advance(2.0)
-    assert tried(rig)
+    assert {(each.node in ("n0", "n2"), each.join) for each in rig.emitted(OpenPushPull)} == {(True, False)}

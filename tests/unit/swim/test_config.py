@@ -105,4 +105,9 @@ def test_profiles_match_the_memberlist_defaults():
         (30.0, 3, 4, 6, 6, 60.0, 3.0, 5.0, 4, 0.5, 60.0),
         (1.0, 1, 2, 3, 6, 15.0, 0.2, 1.0, 3, 0.1, 15.0),
     ]
+    assert [(p.fast_gossip_rate, p.restart_grace) for p in PROFILES.values()] == [
+        (2, 3.0),
+        (1, 15.0),
+        (2, 3.0),
+    ]
     assert all((p.packet_budget, p.awareness_max) == (1400, 8) for p in PROFILES.values())

@@ -177,6 +177,7 @@ def test_invalid_messages_from_a_members_address_do_not_update_last_heard():
     rig = make_rig("n1")
     rig.now += 1.0
     rig.receive_bytes(b"\xfe", b"\xff", source=address_of("n1"))
+    rig.receive_bytes(b"\xfe", encode(UserMessage(b"not yet validated")), source=address_of("n1"))
     assert rig.node.last_heard < rig.now
     rig.receive_bytes(b"\xfe", encode(Nack(1)), source=address_of("n1"))
     assert rig.node.last_heard == rig.now

@@ -134,6 +134,29 @@ def test_a_withdrawn_container_does_not_serve_again_when_its_agent_stops(status)
     assert lb.servers == []
 
 
+@pytest.mark.parametrize("status", [LEAVING, FAILED])
+def test_old_tags_of_a_stopping_agent_do_not_bring_a_withdrawn_container_back(status):
+    lb = Balancer()
+    lb.up = {"host"}
+    lb.observe("host", ALIVE, container("host", 1))
+    lb.advance(5.0)
+    lb.observe("host", ALIVE, None)
+    lb.observe("host", status, container("host", 1))
+    lb.advance(1.0)
+    assert lb.servers == []
+
+
+@pytest.mark.parametrize("status", [LEAVING, LEFT, FAILED])
+def test_only_a_live_agent_can_withdraw_the_last_container(status):
+    lb = Balancer()
+    lb.up = {"host"}
+    lb.observe("host", ALIVE, container("host", 1))
+    lb.advance(5.0)
+    lb.observe("host", status, None)
+    lb.advance(5.0)
+    assert (lb.servers, lb.draining) == (["host"], set())
+
+
 def test_a_container_that_is_advertised_again_serves_again():
     lb = Balancer()
     for advertised in (container("host", 1), None, container("host", 1)):
@@ -170,6 +193,12 @@ def test_a_process_that_serves_two_backends_keeps_both_servers_while_one_service
     lb.set.observe([MemberObservation("web-1", ALIVE, both, drained_backends=frozenset({"web"}))], lb.now)
     lb.advance(5.0)
     assert lb.set.lines == both
+
+
+def test_the_last_server_is_replaced_when_its_member_moves_the_port_to_another_backend():
+    lb = Balancer("web-1")
+    lb.observe("web-1", ALIVE, registration("web-1", backend="api"))
+    assert lb.set.lines == (registration("web-1", backend="api"),)
 
 
 def test_a_server_moves_at_once_when_another_backend_takes_its_old_port():

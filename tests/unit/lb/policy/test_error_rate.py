@@ -1,5 +1,8 @@
 """The error rate counts what clients received, and says when a clear share of it fails."""
 
+from collections import Counter
+from itertools import product
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -27,13 +30,6 @@ def server(responses: int, errors: int = 0, requests: int = 0, **attempts: int) 
     return ServerView(
         Traffic.ACTIVE, requests=requests, responses=responses, errors=errors, attempts=counters
     )
-
-
-def counted(*readings: ServerView) -> Responses:
-    views = (
-        WorkerView(WorkerIdentity(1, 0), at, {A: each}) for at, each in enumerate((server(0), *readings))
-    )
-    return observed(*views).recent(A, len(readings))
 
 
 def view(at: float, web: Counters, a: Counters | None = None, b: Counters = ZERO, pid: int = 1) -> WorkerView:
@@ -78,7 +74,7 @@ def test_one_error_in_a_thousand_is_never_reported(per_second):
 
 
 def test_stray_errors_are_not_reported_even_without_other_traffic():
-    assert not is_failing(Responses(2, 2))
+    assert [is_failing(Responses(count, count)) for count in (2, 3)] == [False, True]
 
 
 def test_counts_of_the_first_view_are_ignored_because_their_age_is_unknown():
@@ -100,41 +96,157 @@ def test_each_request_counts_once_at_the_server_where_it_ended(web, a, b, receiv
     assert [rates.total(each) for each in ("web", A, B)] == [Responses(*each) for each in received]
 
 
+class Worker:
+    """A worker with the server `A`. Its methods change the counters, and let `rates` read them."""
+
+    def __init__(self) -> None:
+        self.rates, self.now, self._pid = ErrorRates(), 0.0, 1
+        self._counters = Counter[str]()
+        self.poll()
+
+    def poll(self, *increases: dict[str, int]) -> None:
+        for increase in increases:
+            self._counters.update(increase)
+        counters = {"responses": 0, **self._counters}
+        backend = BackendView(*(counters.pop(name, 0) for name in ("sent", "sent_errors", "unanswered")))
+        self._show({A: server(**counters)}, {"web": backend})
+
+    def reload(self) -> None:
+        self._pid += 1
+        self._counters.clear()
+
+    def remove_server(self) -> None:
+        self._show({}, {})
+        self._counters.clear()
+
+    def _show(self, servers, backends) -> None:
+        self.now += 0.25
+        self.rates.observe(WorkerView(WorkerIdentity(self._pid, 0), self.now, servers, backends))
+
+    def totals(self) -> tuple[Responses, Responses]:
+        return self.rates.total(A), self.rates.total("web")
+
+
+BEGIN, END = {"started": 1, "requests": 1}, {"requests": -1}
+HEADER, BAD_GATEWAY = {"responses": 1, "sent": 1}, {"sent": 1, "sent_errors": 1}
+UPGRADE = HEADER | {"informational": 1}
+SUCCESS, FAILURE, ABANDONED = Responses(1), Responses(1, 1), Responses(abandoned=1)
 OUTCOMES = {
-    "download": ([server(1, requests=1, started=1), server(1, started=1)], (1,)),
-    "long poll": ([server(0, requests=1, started=1), server(1, started=1)], (1,)),
-    "retried": ([server(0, started=1, retried=1, faults=1)], (0, 0, 1)),
-    "timeout": ([server(0, requests=1, started=1), server(0, started=1, faults=1)], (1, 1)),
-    "502 next to downloads": ([server(9, requests=9, started=10, faults=2)], (10, 1)),
-    "abandoned": ([server(0, started=1, client_aborts=2)], (0, 0, 0, 1)),
-    "cancelled download": ([server(1, started=1, client_aborts=1)], (1,)),
-    "truncated": (
-        [server(1, requests=1, started=1), server(1, started=1, faults=1, server_aborts=1)],
-        (1, 1),
-    ),
-    "reset WebSocket": (
-        [
-            server(1, requests=1, started=1, informational=1),
-            server(1, started=1, informational=1, server_aborts=1),
-        ],
-        (1,),
-    ),
-    "502 after early hints": (
-        [server(2, started=1, informational=1), server(2, started=2, informational=1, faults=1)],
-        (3, 1),
-    ),
-    "TCP": ([ServerView(Traffic.ACTIVE, attempts=AttemptCounters(started=5, faults=5))], ()),
+    # name: (the increases from the beginning to the end, what the server and the backend count)
+    "200": ([BEGIN, HEADER, END], SUCCESS, SUCCESS),
+    "500": ([BEGIN, HEADER | BAD_GATEWAY | {"errors": 1}, END], FAILURE, FAILURE),
+    "retried": ([BEGIN, END | {"retried": 1, "faults": 1}], Responses(retried=1), Responses()),
+    "timeout": ([BEGIN, END | BAD_GATEWAY | {"faults": 1}], FAILURE, FAILURE),
+    "garbage": ([BEGIN, END | BAD_GATEWAY | {"faults": 2}], FAILURE, FAILURE),
+    "closed": ([BEGIN, END | {"unanswered": 1}], FAILURE, FAILURE),
+    "reset": ([BEGIN, END | {"unanswered": 1, "faults": 1, "server_aborts": 1}], FAILURE, FAILURE),
+    "abandoned": ([BEGIN, END | {"client_aborts": 2, "sent": 1}], ABANDONED, ABANDONED),
+    "cancelled download": ([BEGIN, HEADER, END | {"client_aborts": 1}], SUCCESS, SUCCESS),
+    "truncated": ([BEGIN, HEADER, END | {"faults": 1, "server_aborts": 1}], FAILURE, FAILURE),
+    "WebSocket": ([BEGIN, UPGRADE, END], SUCCESS, SUCCESS),
+    "reset WebSocket": ([BEGIN, UPGRADE, END | {"server_aborts": 1}], SUCCESS, SUCCESS),
+    "early hints": ([BEGIN, UPGRADE, HEADER, END], Responses(2), Responses(2)),
 }
 
 
-@pytest.mark.parametrize(("readings", "expected"), OUTCOMES.values(), ids=OUTCOMES)
-def test_each_attempt_counts_once_by_its_outcome(readings, expected):
-    assert counted(*readings) == Responses(*expected)
+@pytest.mark.parametrize("is_polled_often", [False, True])
+def test_each_attempt_counts_once_by_its_outcome_whatever_came_before(is_polled_often):
+    worker = Worker()
+    for names in product(OUTCOMES, repeat=2):
+        for name in names:
+            steps, of_server, of_backend = OUTCOMES[name]
+            before = worker.totals()
+            for increases in zip(steps) if is_polled_often else [steps]:
+                worker.poll(*increases)
+            assert worker.totals() == (before[0] + of_server, before[1] + of_backend), names
+            assert worker.rates.waiting(A) == 0, names
+
+
+@pytest.mark.parametrize(
+    ("opening", "waiting"), [([BEGIN], 3), ([BEGIN, HEADER], 0)], ids=["poll", "download"]
+)
+def test_requests_in_flight_do_not_change_how_other_attempts_count(opening, waiting):
+    for name in ("200", "500", "retried", "timeout", "garbage", "cancelled download", "truncated"):
+        steps, of_server, of_backend = OUTCOMES[name]
+        worker = Worker()
+        worker.poll(*opening * 3)
+        before = worker.totals()
+        worker.poll(*steps)
+        assert worker.totals() == (before[0] + of_server, before[1] + of_backend), name
+        assert worker.rates.waiting(A) == waiting, name
+
+
+@pytest.mark.parametrize("restart", [Worker.reload, Worker.remove_server])
+def test_open_requests_are_forgotten_with_their_counters(restart):
+    worker = Worker()
+    worker.poll(BEGIN, BEGIN, UPGRADE)
+    restart(worker)
+    before = worker.rates.total(A)
+    worker.poll(*OUTCOMES["truncated"][0], BEGIN, HEADER)
+    assert (worker.rates.total(A) - before, worker.rates.waiting(A)) == (Responses(2, 1), 0)
+
+
+def test_abort_after_the_last_websocket_has_been_reset_is_a_truncated_response():
+    worker = Worker()
+    worker.poll(BEGIN, UPGRADE, BEGIN, HEADER)
+    for errors in (0, 1):
+        worker.poll(END | {"server_aborts": 1})
+        assert worker.rates.total(A) == Responses(2, errors)
+
+
+def test_request_that_ends_without_a_trace_no_longer_waits():
+    worker = Worker()
+    worker.poll(BEGIN, BEGIN)
+    worker.poll(END)
+    assert (worker.rates.waiting(A), worker.totals()) == (1, (Responses(), Responses()))
+
+
+def test_error_counters_that_fall_never_lower_a_total():
+    worker = Worker()
+    worker.poll(*OUTCOMES["500"][0], *OUTCOMES["reset"][0])
+    falling = dict.fromkeys(("errors", "sent_errors", "unanswered", "faults", "server_aborts"), -1)
+    worker.poll(*OUTCOMES["200"][0], falling)
+    assert worker.totals() == (Responses(3, 2), Responses(3, 2))
+
+
+def test_attempts_in_tcp_mode_are_not_counted():
+    views = (
+        WorkerView(
+            WorkerIdentity(1, 0), n, {A: ServerView(Traffic.ACTIVE, attempts=AttemptCounters(n, faults=n))}
+        )
+        for n in range(3)
+    )
+    assert observed(*views).total(A) == Responses()
+
+
+@pytest.mark.parametrize("name", ["500", "abandoned"])
+def test_server_is_failing_for_one_window_after_its_failed_attempts(name):
+    worker = Worker()
+    worker.poll(*OUTCOMES["200"][0])
+    worker.poll(*OUTCOMES[name][0] * 20)
+    assert worker.rates.failing((A, B), worker.now + WINDOW - 1) == {A}
+    assert worker.rates.failing((A, B), worker.now + WINDOW) == set()
+
+
+def test_window_has_the_same_responses_however_often_it_is_polled():
+    worker = Worker()
+    for _ in range(4 * 20):
+        worker.poll(*OUTCOMES["200"][0])
+    assert [worker.rates.recent(A, worker.now, window).total for window in (WINDOW, 2.0, 0.75)] == [60, 8, 0]
+
+
+def test_truncated_response_with_an_old_header_is_one_recent_error():
+    worker = Worker()
+    worker.poll(BEGIN, HEADER)
+    worker.now += WINDOW
+    worker.poll(END | {"server_aborts": 1})
+    assert worker.rates.recent(A, worker.now) == FAILURE
 
 
 def test_abandoned_requests_are_a_fault_only_if_hardly_any_request_gets_a_response():
     assert is_failing(Responses(1, abandoned=20))
     assert not is_failing(Responses(20, abandoned=40))
+    assert [is_failing(Responses(abandoned=count)) for count in (9, 10)] == [False, True]
 
 
 @pytest.mark.parametrize(
@@ -164,7 +276,7 @@ def test_totals_survive_reloads(steps):
 
 def test_counters_that_start_again_in_the_same_worker_are_added():
     rates = observed(view(0, ZERO), view(1, (10, 5, 0)), view(2, (2, 1, 0)))
-    assert rates.total(A) - Responses(10, 5) == Responses(2, 1)
+    assert rates.total(A) == rates.total("web") == Responses(12, 6)
 
 
 def test_recent_errors_of_a_server_end_with_its_maintenance():

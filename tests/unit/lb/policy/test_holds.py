@@ -126,6 +126,11 @@ def test_fallbacks_are_in_rotation_only_while_no_other_server_works(
     assert (("a", 80) in names(found.servers)) is ("a" not in fallbacks)
 
 
+def test_a_fallback_that_is_not_serving_leaves_an_unchecked_peer_in_charge():
+    healths = {"a": Health.IDLE, "b": Health.UNKNOWN}
+    assert not decided(healths=healths, a=FALLBACK, b=WEB, c=held(Phase.DRAINING)).last_servers
+
+
 def test_an_operators_own_server_is_preferred_to_a_fallback():
     views = {ServerName("web", "static"): ServerView(Traffic.BACKUP)}
     assert not decided(views, a=FALLBACK).last_servers

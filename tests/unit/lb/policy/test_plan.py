@@ -184,6 +184,11 @@ def test_rejected_service_does_not_affect_the_other_services(name, text, rejecti
     assert str(rejection) == rejections
 
 
+def test_service_without_its_own_weight_is_rejected_with_the_members_invalid_weight():
+    member = MemberFact("a", MemberStatus.ALIVE, "10.0.0.1", {"svc.web": "80", "weight": "257"})
+    assert read_registrations(member, CONFIG) == ([], [Rejection("a", "weight tag is not in 0..256", "web")])
+
+
 def test_the_tag_of_a_service_overrides_the_single_server_of_the_same_backend():
     both = fact("a", **{"svc.web": "81"})
     assert [registration.port for registration in read_registrations(both, CONFIG)[0]] == [81]
