@@ -19,7 +19,7 @@ from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence
 from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity
 from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Event, Evidence, Experiment, History, Record, State
+from lb.policy.traffic.states import Change, Event, Evidence, Experiment, Record, State
 from lb.policy.view import ServerName
 
 BACKOFF = Backoff(10.0, 60.0)
@@ -102,15 +102,14 @@ class EjectionRound:
             return Kept.NEEDED
         if _count_hosts([record, *self._ejected]) > self._max_hosts:
             return Kept.LIMIT
-        return None if self._peers_have_room(record.history, evidence) else Kept.OVERLOAD
+        return None if self._peers_have_room(evidence) else Kept.OVERLOAD
 
-    def _peers_have_room(self, history: History, evidence: Evidence) -> bool:
+    def _peers_have_room(self, evidence: Evidence) -> bool:
         """Return whether the peers have had no queues for long enough to risk an ejection."""
         if self._backend.rules.affinity is Affinity.NONE:
             calm_time = CALM_TIME * (1 - evidence.own.failure_rate)
         else:
             calm_time = CALM_TIME  # sessions that have moved stay on the peers after the ejection
-        calm_time = max(calm_time, SPARE_BACKOFF.delay(history.setbacks) / 2)
         return self._now > self._worst_of_peers(attrgetter("queued_at")) + calm_time
 
     def _serves_nothing(self, record: Record, evidence: Evidence) -> bool:
