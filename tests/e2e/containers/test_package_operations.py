@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_bare_host
-from tests.e2e.containers.engine import ROOT
+from tests.e2e.containers.engine import ROOT, docker
 from tests.e2e.containers.hosts import Host, hosts
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.package_harness import (
@@ -19,6 +19,7 @@ from tests.e2e.containers.package_harness import (
     install_version,
     run_commands,
 )
+from tests.e2e.containers.released_template import custom_template, uses_custom_template
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -205,7 +206,13 @@ def released_site(packages: Path) -> Iterator[Site]:
     yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")
 
 
-def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(released_site: Site, show) -> None:
+def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(
+    released_site: Site, tmp_path: Path, show
+) -> None:
+    template = tmp_path / "custom.j2"
+    template.write_text(custom_template())
+    docker("cp", str(template), f"{released_site[0].id}:/etc/gossip/")
+    released_site[0].sh("echo GOSSIP_LB_TEMPLATE=/etc/gossip/custom.j2 >>/etc/gossip/lb.env")
     key = released_site[0].sh("gossip keygen")
     replace_key(released_site, key)
     settings = "cat /etc/gossip/*.env; stat -c '%n %a' /etc/gossip/*"
@@ -220,6 +227,7 @@ def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(released
             eventually(lambda: are_members(*released_site), what="both hosts are back")
             assert [host.sh(settings) for host in released_site] == before
             assert keys_of(released_site[1]) == {key: "2/2"}
+            assert uses_custom_template((released_site[0].address, 80))
     show(f"{tally.sent} requests, {tally.failed} failed")
     assert tally.failures == {}
 

@@ -1,5 +1,6 @@
 """Released Dockerfiles work with the new images, and the new images upgrade a released site."""
 
+import json
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -13,6 +14,7 @@ from tests.e2e.containers.build import build_dockerfile
 from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.own_images import wait_for_agent
+from tests.e2e.containers.released_template import LAST_RELEASE, custom_template, uses_custom_template
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.soak_harness import report
 from tests.support.urls import urlopen
@@ -21,7 +23,6 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1200)]
 
 DOCKERFILES = sorted(ROOT.glob("tests/compat/files/dockerfiles-*/*.Dockerfile"))
-LAST_RELEASE = "db27e75"
 RATE = 50
 
 
@@ -62,7 +63,7 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
             target, tag=f"{released}-{target}", file=f"{tmp_path}/images/Dockerfile", context=str(tmp_path)
         )
     upgrades = {"haproxy": upgrade_balancer, "web": upgrade_web}
-    with new_site(str(tmp_path / "compose.yaml")) as site:
+    with new_site(str(tmp_path / "compose.yaml"), write_template_override(tmp_path)) as site:
         site.environment["IMAGE_PREFIX"] = released
         site.up(web=3)
         eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
@@ -71,6 +72,17 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
         for service in order:
             upgrades[service](site, images)
         assert versions(site) == {RELEASE}
+        assert uses_custom_template(site.address())
+
+
+def write_template_override(folder: Path) -> str:
+    """Write a Compose file that gives the load balancer a custom template, and return its path."""
+    template, override = folder / "custom.j2", folder / "template.yaml"
+    template.write_text(custom_template())
+    template.chmod(0o644)
+    balancer = {"volumes": [f"{template}:/custom.j2:ro"], "environment": {"GOSSIP_LB_TEMPLATE": "/custom.j2"}}
+    override.write_text(json.dumps({"services": {"haproxy": balancer}}))
+    return str(override)
 
 
 def load_on(site: ComposeSite, images: Images) -> AbstractContextManager[Tally]:

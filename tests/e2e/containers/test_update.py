@@ -218,6 +218,11 @@ def test_service_that_cannot_be_updated_is_refused_before_any_change(
             site.update("web", "--wait", "0s", "--renew-anon-volumes")
         assert site.container("web").id == before
 
+        site.compose("up", "-d", "--scale", "web=2", "web")
+        configure(ports=["18475:8000"])  # only the first new container could have this port
+        with pytest.raises(EngineError, match=r"exit code 2\s+update: .*'ports: 18475'"):
+            site.update("web")
+
 
 @pytest.mark.soak
 def test_answer_from_the_old_containers_agent_does_not_count(new_site, images, tmp_path):
