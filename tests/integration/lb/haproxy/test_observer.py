@@ -10,8 +10,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, IDLE_INTERVAL, QUIET_TIME, WorkerObserver
+from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.observer import (
+    ACTIVE_INTERVAL_PER_SERVER,
+    FULL_INTERVAL_PER_SERVER,
+    IDLE_INTERVAL,
+    QUIET_TIME,
+    WorkerObserver,
+)
 from lb.policy.view import WorkerView
 
 pytestmark = pytest.mark.trio
@@ -34,6 +40,7 @@ class Worker:
 
     def __init__(self, path: Path, servers: int, nursery: trio.Nursery) -> None:
         self.pid, self.requests, self.status = 1, 0, "UP"
+        self.sessions, self.is_broken = 0, False
         self.reads: Counter[str] = Counter()
         self._servers = servers
         self.observer = WorkerObserver(CommandSocket(path))
@@ -56,7 +63,7 @@ class Worker:
                 _, *commands = (await connection.recv(1000)).decode().strip().split(";")
                 self.reads.update(commands)
                 response = f"Name: HAProxy\nPid: {self.pid}\n\n" + "".join(map(self._table, commands))
-                await trio.SocketStream(connection).send_all(response.encode())
+                await trio.SocketStream(connection).send_all(b"" if self.is_broken else response.encode())
 
     def _table(self, command: str) -> str:
         wanted, types, _ = map(int, command.removeprefix("show stat ").split())
@@ -69,7 +76,8 @@ class Worker:
 
     def _row(self, backend: int, name: str, status: str, kind: int) -> str:
         age, requests = int(trio.current_time()), self.requests if backend == 1 else 0
-        counters = f"0,0,0,0,,{requests},,,,,,,,,,{status},1,1,0,0,0"
+        sessions = self.sessions if backend == 1 else 0
+        counters = f"0,0,{sessions},0,,{requests},,,,,,,,,,{status},1,1,0,0,0"
         return f"b{backend},{name},{counters},{age},0,,1,{backend},{kind},\n"
 
 
@@ -182,3 +190,85 @@ async def test_waiting_while_quiet_ends_with_the_first_poll_that_shows_activity(
         assert await seconds_waited() == QUIET_TIME
         worker.status = "DOWN"
         assert [await seconds_waited(), await seconds_waited()] == [IDLE_INTERVAL, 0]
+
+
+@pytest.mark.parametrize("size", [2, 2000])
+async def test_each_failed_poll_wakes_the_tasks_and_the_next_one_reads_all_servers(
+    tmp_path, autojump_clock, size
+):
+    heard = []
+
+    async def listen(view: WorkerView) -> None:
+        heard.append(view)
+
+    async with polled(tmp_path, size) as worker:
+        worker.observer.listeners.append(listen)
+        samples = worker.subscribe(IDLE_INTERVAL)
+        for _ in range(2):
+            await trio.sleep(SETTLED)
+            worker.is_broken = True
+            await trio.sleep(2 * IDLE_INTERVAL)
+            assert [(each.identity, len(each.servers)) for each in samples[-2:]] == [(None, size)] * 2
+            worker.is_broken = False
+            worker.reads.clear()
+            await trio.sleep(IDLE_INTERVAL)
+            assert (samples[-1].identity.pid, worker.reads) == (1, {ALL: 1})
+            await trio.sleep(IDLE_INTERVAL / 2)
+        assert heard == samples
+
+
+async def test_failed_reading_is_shared_only_with_the_callers_that_came_before_it(tmp_path, autojump_clock):
+    async with polled(tmp_path, 2) as worker:
+        before, worker.is_broken = trio.current_time(), True
+        await trio.sleep(1)
+        for _ in range(2):
+            with pytest.raises(HAProxyError):
+                await worker.observer.view(newer_than=before)
+        assert worker.reads == {ALL: 1}
+        worker.is_broken = False
+        view = await worker.observer.view()
+        assert await worker.observer.view(newer_than=before) is view is worker.observer.last_reading
+
+
+async def test_reading_of_a_backend_serves_later_callers_that_need_no_other(tmp_path, autojump_clock):
+    async def reads_for(backends: list[str] | None) -> list[str]:
+        worker.reads.clear()
+        await trio.sleep(1)
+        await worker.observer.view(newer_than=before, backends=backends)
+        return list(worker.reads)
+
+    async with polled(tmp_path, 2) as worker:
+        await worker.observer.view()
+        for others in (None, ["b1", "unknown"]):
+            before = trio.current_time()
+            assert await reads_for(["b1"]) == ["show stat 1 6 -1"]
+            assert await reads_for(["b1"]) == []
+            assert await reads_for(["b2"]) == ["show stat 2 6 -1"]
+            assert await reads_for(["b1", "b2"]) == []
+            assert await reads_for(others) == [ALL]
+            assert await reads_for(others) == []
+
+
+async def test_short_interval_applies_at_once_and_ends_with_its_task(tmp_path, autojump_clock):
+    async with polled(tmp_path, 2) as worker:
+        worker.subscribe(IDLE_INTERVAL)
+        await trio.sleep(SETTLED)
+        start = trio.current_time()
+        assert (await worker.observer.next_view(0.75)).taken_at == start + 0.25
+        worker.reads.clear()
+        await trio.sleep(3.5 * IDLE_INTERVAL)
+        assert worker.reads == {ALL: 3}
+
+
+async def test_backend_with_open_sessions_is_read_as_often_as_the_size_of_the_site_allows(
+    tmp_path, autojump_clock
+):
+    async with polled(tmp_path, int(0.5 / ACTIVE_INTERVAL_PER_SERVER)) as worker:
+        worker.sessions = 1
+        samples = worker.subscribe(0.25)
+        await trio.sleep(1.9)
+        assert worker.reads == {ALL: 1, BACKENDS: 7, "show stat 1 6 -1": 3}
+        await trio.sleep(0.25)
+        worker.pid, worker.status = 2, "DOWN"
+        await trio.sleep(0.25)
+        assert {each.status for each in samples[-1].servers.values()} == {"DOWN"}

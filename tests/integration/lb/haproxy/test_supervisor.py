@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -257,14 +257,60 @@ async def test_restarts_back_off(tmp_path: Path, autojump_clock: MockClock) -> N
     assert {(record.status, record.reason) for record in exits[:8]} == {(3, "first")}
 
 
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        (["[ALERT] ($$) : old", "[NOTICE] ($$) : reloading", "[ALERT] ($$) : new"], "new"),
+        (["[ALERT] ($$) : first", "[NOTICE] (0) : config : x", "[ALERT] ($$) : second"], "first"),
+        (["[ALERT] (0) : config : a typo", "[WARNING] ($$) : exiting"], "config : a typo"),
+        (["[ALERT] (0) : backend has no server"], ""),
+    ],
+)
+async def test_exit_is_explained_by_the_first_alert_of_the_last_failure(tmp_path, lines, reason) -> None:
+    say = 'printf "{}"; kill -9 $$'.format("\\n".join(lines))  # the last line is incomplete
+    first, *_ = await Errors(1).of(make_supervisor(tmp_path, script(tmp_path, say)))
+    assert (first.status, first.reason) == (-signal.SIGKILL, reason)
+
+
+async def test_each_restart_prepares_and_reports_and_leaves_nothing_behind(
+    tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("lb.haproxy.process.supervisor.STABLE_AFTER", 0.0)
+    record, calls = ProcessRecord(tmp_path / RECORD_NAME), []
+    supervisor = Supervisor(
+        script(tmp_path, "exit 3"),
+        tmp_path / "cfg",
+        Master(CommandSocket(tmp_path / "nobody")),
+        record,
+        prepare=lambda: calls.append(("prepare", record.path.exists() and record.find())),
+        on_exit=lambda: calls.append(("exit", supervisor.pid)),
+    )
+    before = open_descriptors()
+    exits = await Errors(3).of(supervisor)
+    assert [each.delay for each in exits[:3]] == [0.5] * 3, "a stable run resets the backoff"
+    assert [(name, bool(pid)) for name, pid in calls[:6]] == [("prepare", False), ("exit", False)] * 3
+    assert (supervisor.is_adopted, open_descriptors() - before) == (False, set())
+
+
+def open_descriptors() -> set[str]:
+    """Return the pipes and pidfds of this process."""
+    found = set()
+    for path in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            found.add(f"{path.name} {path.readlink()}")
+    return {each for each in found if "pipe" in each or "pidfd" in each}
+
+
 async def test_start_is_retried_until_the_program_is_executable(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     program = tmp_path / "haproxy"
     supervisor = make_supervisor(tmp_path, (str(program), "-f", str(tmp_path / "cfg")))
+    before = open_descriptors()
     failures = await Errors(3).of(supervisor)
     assert [record.delay for record in failures[:3]] == [0.5, 1, 2]
-    assert failures[0].reason.startswith(f"cannot start {program}: No such file or directory")
+    assert failures[0].reason == f"cannot start {program}: No such file or directory (see --haproxy-binary)"
+    assert open_descriptors() <= before
     program.write_text("#!/bin/sh\nexit 4\n")
     program.chmod(0o755)
     assert [record.status for record in await Errors(1).of(supervisor)][:1] == [4]
@@ -273,7 +319,10 @@ async def test_start_is_retried_until_the_program_is_executable(
 async def test_start_is_retried_when_descriptors_run_out(
     tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def none_left(_pid: int) -> int:
+    started, before = [], open_descriptors()
+
+    def none_left(pid: int) -> int:
+        started.append(pid)
         raise OSError(24, "Too many open files")
 
     with monkeypatch.context() as patched:
@@ -282,6 +331,8 @@ async def test_start_is_retried_when_descriptors_run_out(
         failures = await Errors(3).of(supervisor)
     assert {record.reason for record in failures[:3]} == {"cannot start sh: Too many open files"}
     assert supervisor.pid is None
+    assert not any(map(is_alive, started))
+    assert open_descriptors() <= before
 
 
 async def test_log_is_relayed_line_by_line_and_long_lines_are_split(
@@ -330,8 +381,9 @@ async def test_haproxy_that_ignores_sigusr1_and_sigterm_is_killed(tmp_path: Path
     supervisor = make_supervisor(tmp_path, script(tmp_path, text), stop_timeout=0.05)
     async with supervised(supervisor):
         await eventually_async(lambda: pid_file.exists() and pid_file.read_text())
-    await supervisor.stop()
-    await eventually_async(lambda: not is_alive(int(pid_file.read_text())))
+    master = await supervisor.stop()
+    await eventually_async(lambda: not is_alive(master) and not is_alive(int(pid_file.read_text())))
+    assert supervisor.pid is None
 
 
 async def test_unwritable_record_causes_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -133,7 +133,7 @@ async def test_configuration_that_is_in_effect_is_only_recorded(site: HAProxySit
 @pytest.mark.parametrize(("mode", "path"), [(Mode.AUTO, "runtime"), (Mode.RELOAD, "reload")])
 async def test_new_servers_reach_the_worker_the_file_and_the_history(site, caplog, mode, path) -> None:
     caplog.set_level("INFO")
-    new = site.content({"a": 2, "b": 3})
+    new, began = site.content({"a": 2, "b": 3}), trio.current_time()
     async with rounds_of(site, replace(SETTINGS, mode=mode)) as rounds:
         worker = await rounds.worker()
         assert await rounds.apply(new, "b joined") == SETTINGS.reconcile_interval
@@ -145,6 +145,11 @@ async def test_new_servers_reach_the_worker_the_file_and_the_history(site, caplo
         await rounds.apply(site.content({"b": 4}), "b moved")
     swaps = [(s.path, s.added, s.removed, s.changed, s.reason) for s in logged(caplog, "lb.swap")]
     assert swaps == [(path, 1, 0, 1, "b joined"), (path, 0, 1, 0, "a left"), (path, 0, 0, 1, "b moved")]
+    first = logged(caplog, "lb.swap")[0]
+    assert (first.digest, rounds.history[first.id - 1][0]) == (parse_config(new).digest, new)
+    assert (first.reload > 0) is (mode is Mode.RELOAD)
+    assert first.reload < first.took <= trio.current_time() - began
+    assert "haproxy is running the desired configuration" not in caplog.messages
 
 
 @pytest.mark.parametrize("mode", Mode)
@@ -198,6 +203,8 @@ async def test_second_reload_waits_without_being_a_fault_while_servers_and_file_
         assert b"spread-checks 3" not in rounds.target.file.read_good()
         status = rounds.applier.status
         assert (status.blocker, status.fault(status.since + 299)) == (Blocker.RECENT_RELOAD, "")
+        observed = await rounds.target.observe(parse_config(second), SETTINGS)
+        assert status.problem == observed.mismatch.description
 
 
 async def test_wait_for_old_workers_is_timed_from_its_start_and_anew_for_the_next_reload(
@@ -235,8 +242,14 @@ async def test_rejected_file_changes_nothing_and_is_retried_with_backoff(site: H
         assert FAILS_CHECK in status.problem
         await rounds.assert_in_effect(old)
         assert await rounds.worker() == worker
+        caplog.set_level("INFO")
         await rounds.apply(site.content({"b": 1}))
         assert (rounds.applier.rejected, rounds.applier.status) == (None, SyncStatus())
+    refused = logged(caplog, "lb.refused")
+    assert [(each.attempt, each.retry_in) for each in refused] == list(zip((1, 2, 3, 1), delays, strict=True))
+    assert refused[0].reason.startswith("configuration rejected: ")
+    assert refused[0].digest == parse_config(bad).digest
+    assert caplog.messages.count("haproxy is running the desired configuration") == 1
 
 
 async def test_listener_that_cannot_be_bound_costs_no_reload(site: HAProxySite, sent) -> None:
@@ -258,10 +271,12 @@ async def test_failed_reload_rolls_a_generated_file_back(site: HAProxySite, capl
         await rounds.apply(with_global(old, FAILS_RELOAD))
         assert (site.config.read_bytes(), await rounds.worker()) == (old, worker)
         assert rounds.history[-1][0] == old
-        assert rounds.history[-1][1].startswith("rolled back: ")
+        assert rounds.history[-1][1:] == (f"rolled back: {rounds.applier.rejected.reason}", True)
+        assert rounds.applier.swaps == 2
         await rounds.run()
         assert rounds.applier.status.blocker is Blocker.REJECTED
-    assert len(logged(caplog, "lb.rollback")) == 1
+    (rollback,) = logged(caplog, "lb.rollback")
+    assert (rollback.id, rollback.digest) == (len(rounds.history), parse_config(old).digest)
 
 
 async def test_rollback_also_reloads_a_worker_that_differs_from_the_last_good_file(site) -> None:
@@ -485,9 +500,10 @@ async def test_reasons_of_waiting_configurations_are_joined_up_to_a_limit(site: 
     file = ConfigFile(site.config, ACCEPT_ALL)
     target = SyncTarget(file, site.haproxy, is_user_managed=False, review=trio.lowlevel.checkpoint)
     applier = Rounds(site, target, SETTINGS).applier
-    for reason in ("x", "y" * MAX_REASON_LENGTH):
-        applier.want(desired(b"", reason))
+    for reason, settled_in in (("x", 1.0), ("y" * MAX_REASON_LENGTH, 3.0), ("z", 2.0)):
+        applier.want(desired(b"", reason, settled_in))
     assert applier.desired.reason == "x; ".ljust(MAX_REASON_LENGTH - 3, "y") + "..."
+    assert applier.desired.settled_in == 3.0
 
 
 class Failure:
