@@ -115,6 +115,13 @@ def hosts(text: str, **variables: str) -> set[str]:
         ("10.0.0.1", set()),
         (":99999", set()),
         (":0", set()),
+        (":65535", {"0.0.0.0:65535"}),
+        (":65535-65536", set()),
+        ("80", set()),
+        ("/run/a:80", set()),
+        ("dgram+ipv4@:514", set()),
+        ("$UNKNOWN${EMPTY-}:80", set()),
+        ("${EMPTY-}:80", {"0.0.0.0:80"}),
         ("$UNKNOWN:80", set()),
         ("", set()),
     ],
@@ -127,6 +134,16 @@ def test_tcp_stats_socket_is_a_listener() -> None:
     assert hosts("global\n stats socket ipv4@10.0.0.1:9999 level admin\n stats socket /run/x\n") == {
         "10.0.0.1:9999"
     }
+
+
+def test_only_the_global_section_has_sockets_and_variables() -> None:
+    assert hosts("frontend f\n setenv P 81\n stats socket :82\n bind :$P\n") == set()
+    assert hosts("global\n setenv P\n log x :82\nfrontend f\n bind :$P\n") == set()
+
+
+def test_listener_has_the_options_after_its_address() -> None:
+    found = listeners(b"global\n stats socket :1 level admin\nfrontend f\n bind :2 ssl\n")
+    assert {each.port: options for each, options in found.items()} == {1: ("level", "admin"), 2: ("ssl",)}
 
 
 def test_setenv_applies_only_to_later_lines() -> None:
@@ -142,6 +159,7 @@ def test_peer_addresses_are_found() -> None:
         "peer a 10.0.0.1:1024",
         "server b 10.0.0.2:1024 ssl",
         "server c",
+        "log x 10.0.0.4:1",
         "backend b",
         "server x 10.0.0.3:1",
     )

@@ -23,6 +23,10 @@ def check_settings(content: bytes) -> dict[str, tuple[float, bool]]:
         ("", "server a :1 check\ndefault-server inter 100\nserver b :2 check", (2.0, False)),
         ("default-server inter 5s\ndefaults", "server a :1 check", (2.0, False)),
         ("", "server a :1 check inter soon # inter 9s", (2.0, False)),
+        ("default-server inter 5s", "", (5.0, False)),
+        ("", "server-template a 2 :1 check inter 3s fastinter 9s", (3.0, False)),
+        ("", f"description {ABORTS}", (2.0, False)),
+        ("", f"server a :1 check {ABORTS}\nserver b :2", (2.0, True)),
         (f"default-server {ABORTS}", "server a :1 check", (2.0, True)),
         ("", f"server a :1 check {ABORTS}", (2.0, True)),
     ],
@@ -44,6 +48,12 @@ def test_a_backend_inherits_from_the_defaults_section_that_it_names():
         ("option httpchk /a", "no option httpchk", None),
         ("", "option httpchk", CheckRequest("OPTIONS", "/")),
         ("option httpchk /a", "", CheckRequest("OPTIONS", "/a")),
+        ("option httpchk\nhttp-check send ver HTTP/1.1 uri-lf /b", "", CheckRequest("OPTIONS", "/b")),
+        (
+            "option httpchk GET /a HTTP/1.1 a.example",
+            "http-check send meth HEAD",
+            CheckRequest("HEAD", "/a", (("Host", "a.example"),)),
+        ),
         ("", "option httpchk GET /a HTTP/1.1 a.example", CheckRequest("GET", "/a", (("Host", "a.example"),))),
         (
             "option httpchk\nhttp-check send meth GET uri /b hdr A 'b c'",

@@ -88,6 +88,9 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
     with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL, start_new_session=True) as running:
         try:
             eventually(lambda: working_directory(site.sockets.master) == Path("/usr"), 20, "the master")
+            for _ in range(2):
+                eventually(lambda: inspection.files_read_by(site.sockets.master) == (site.config,))
+                site.sockets.master.unlink(missing_ok=True)  # as during a reload
         finally:
             os.killpg(running.pid, signal.SIGKILL)  # a master that is starting would miss SIGTERM
     with socket.socket(socket.AF_UNIX) as stranger:

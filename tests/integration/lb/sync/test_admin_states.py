@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from lb.demo.load import Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parsed_config import parse_config
@@ -17,7 +18,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import worker_record
 from lb.haproxy.sync.admin_state_rules import required_commands
-from lb.haproxy.sync.admin_states import AdminStates
+from lb.haproxy.sync.admin_states import LATE_COMMAND_TIME, AdminStates
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
 from lb.policy.view import ServerName
@@ -315,6 +316,96 @@ async def test_a_server_that_left_and_is_back_before_the_file_changed_stays_and_
         await states.cancel_removals(parse_config(content))
         assert await states.reconcile() == {B: AdminState.READY}
         assert (await states._store.read()).retired == ()
+
+        await states._store.update(retired=(B,))
+        await states.reconcile()
+        assert not await states.is_settled()
+        await states.delete_removed()
+        await states.reconcile()
+        assert (await state_of(site, B), await states.is_settled()) == (None, True)
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_states_of_a_previous_run_last_until_the_policy_has_decided(site):
+    async with site.running(site.content({"a": 1, "b": 2, "c": 3})):
+        previous = sync_target(site).admin_states
+        previous.drain({A, B})
+        previous.disable({B}, when_idle={B}, undecided=())
+        assert await previous.reconcile() == {A: AdminState.DRAIN, B: AdminState.MAINT}
+        assert (previous.has_drains, await previous.is_settled()) == (True, True)
+
+        states = sync_target(site).admin_states
+        states.keep_drains_until_decided()
+        assert await states.reconcile() == {}
+        assert (await states.set_by_policy(), await states.set_by_operator()) == ({A, B}, {})
+        states.disable((), when_idle=(), undecided={B, C})
+        assert await states.reconcile() == {A: AdminState.READY}
+        states.disable((), when_idle=(), undecided=())
+        assert await states.reconcile() == {B: AdminState.READY}
+        states.drain({ServerName("web", "absent")})
+        assert not states.has_drains
+
+
+@pytest.mark.trio
+async def test_only_a_change_requests_a_reconciliation(site):
+    states = sync_target(site).admin_states
+    for change in (partial(states.drain, {A}), partial(states.note_plan, [B], ()), states.forget_removed):
+        for is_new in (True, False):
+            requested = states.next_invalidation()
+            change()
+            assert requested.is_set() is is_new
+    async with states.reloading() as initial:
+        assert (initial, await states.set_by_policy()) == ({A: AdminState.DRAIN}, {A})
+        requested = states.next_invalidation()
+    assert requested.is_set()
+    requested = states.next_invalidation()
+    states.disable({A}, when_idle=(), undecided=())
+    assert requested.is_set()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_a_drain_that_timed_out_stays_ours_while_haproxy_may_still_execute_it(site, mock_clock):
+    relay, delayed = site.directory / "relay.sock", []
+
+    async def delay_first_command(stream) -> None:
+        async with stream:
+            line = await stream.receive_some()
+            if line.startswith(b"set server") and not delayed:
+                delayed.append(line)
+                mock_clock.jump(60)
+                await trio.sleep_forever()
+            async with await trio.open_unix_socket(str(site.sockets.admin)) as haproxy:
+                await haproxy.send_all(line)
+                await haproxy.send_eof()
+                async for response in haproxy:
+                    await stream.send_all(response)
+
+    mock_clock.rate = 1
+    async with site.running(site.content({"a": 1})), trio.open_nursery() as nursery:
+        listener = trio.socket.socket(trio.socket.AF_UNIX)
+        await listener.bind(str(relay))
+        listener.listen()
+        nursery.start_soon(trio.serve_listeners, delay_first_command, [trio.SocketListener(listener)])
+        store = WorkerRecordStore(ConfigFile(site.config, Validator()))
+        states = AdminStates(HAProxy(replace(site.sockets, admin=relay)), store, trio.lowlevel.checkpoint)
+        mock_clock.rate = 0
+        try:
+            await states.reconcile()
+            states.drain({A})
+            with pytest.raises(UnreachableError):
+                await states.reconcile()
+            states.drain(())
+            for commands in ({A: AdminState.READY}, {}):
+                assert await states.reconcile() == {}
+                assert await states.is_settled() is not bool(commands)
+                await site.haproxy.runtime.set_states([A], AdminState.DRAIN)
+                assert await states.reconcile() == commands
+                mock_clock.jump(LATE_COMMAND_TIME)
+        finally:
+            mock_clock.rate = 1
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.trio

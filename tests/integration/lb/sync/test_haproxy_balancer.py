@@ -1,4 +1,4 @@
-"""What HAProxy says of its servers, also while it restarts."""
+"""What the balancer requests for a plan, and what HAProxy says of its servers, also while it restarts."""
 
 import os
 import signal
@@ -8,8 +8,10 @@ import pytest
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.sync.status import Blocker
 from lb.policy.health import Health
-from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from lb.policy.plan import MemberFact, Plan, PlanConfig, Registration, make_plan, plan_members
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
@@ -71,3 +73,37 @@ async def test_a_server_that_haproxy_still_has_at_a_dead_place_is_down(
 
         async with site.running(site.render(old)):
             await eventually_async(is_said)
+
+
+def plan_of(*names: str) -> Plan:
+    servers = [Registration("web", name, HOST, port, 100) for port, name in enumerate(names, 1)]
+    return make_plan(servers, PlanConfig()).plan
+
+
+async def test_each_plan_is_requested_with_its_reason_and_drains_the_servers_that_it_lacks(site) -> None:
+    target = sync_target(site)
+    applier = make_applier(target)
+    balancer = HAProxyBalancer(site.renderer, applier, target)
+    for names, removed in (("ab", ""), ("a", "b"), ("ba", "")):
+        plan = plan_of(*names).because(f"now {names}", 1.5)
+        await balancer.apply(plan)
+        assert applier.desired.content == balancer.config.content == balancer.preview(plan)
+        assert applier.desired.reason.endswith(plan.reason)
+        assert applier.desired.settled_in == 1.5
+        assert balancer.servers == {each.full_name: each for each in plan.servers}
+        assert {name.server for name in target.admin_states.drained} == set(removed)
+
+
+async def test_renderer_that_loses_servers_is_rejected_until_it_is_replaced(site, caplog) -> None:
+    target = sync_target(site)
+    applier = make_applier(target)
+    balancer = HAProxyBalancer(site.renderer, applier, target)
+    await balancer.apply(plan_of("a"))
+    before = applier.desired
+    balancer.use_renderer(Renderer(site.render_config, "backend web\n"))
+    assert (applier.desired, applier.status.blocker) == (before, Blocker.RENDER_FAILED)
+    assert caplog.messages == ["cannot render a configuration: keeping the current one"]
+    await balancer.prepare_renderer(site.renderer, plan_of("outdated"))
+    balancer.use_renderer(site.renderer, "corrected", plan_of("b"))
+    assert (applier.desired.content, applier.status.problem) == (site.renderer.render(plan_of("b")), "")
+    assert applier.desired.reason.endswith("corrected")

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.permissions import ACCESS_LIST
+from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions
 from lb.haproxy.process.validate import Validator
 
 ACCEPT = Validator(("true", "{file}"))
@@ -84,6 +84,21 @@ def test_swap_keeps_acl_and_extended_attributes(target: Path) -> None:
     swap(target)
     assert os.getxattr(target, ACCESS_LIST) == access_list(NAMED_USER)
     assert os.getxattr(target, "user.origin") == b"ansible"
+
+
+@pytest.mark.parametrize("code", [errno.EPERM, errno.ENOSPC])
+def test_forbidden_attribute_is_reported_and_another_error_is_raised(target: Path, monkeypatch, code) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(code, os.strerror(code))
+
+    set_attribute(target, "user.origin", b"ansible")
+    monkeypatch.setattr(os, "setxattr", fail)
+    with target.open() as old, target.with_name("new").open("w") as new:
+        if code == errno.EPERM:
+            assert copy_permissions(old.fileno(), new.fileno()) == ("user.origin",)
+        else:
+            with pytest.raises(OSError, match="No space left"):
+                copy_permissions(old.fileno(), new.fileno())
 
 
 @is_root

@@ -159,6 +159,9 @@ async def test_drained_server_is_never_ready_while_it_is_added(site: HAProxySite
         await rounds.apply(site.content({"a": 1, "b": 2, "c": 3}))
         assert await drained(site) == ["b"]
         assert not [line for line in sent if "web/b state ready" in line]
+        rounds.target.admin_states.drain(())
+        await rounds.target.admin_states.reconcile()
+        assert await drained(site) == [], "the drain is known as ours"
 
 
 async def test_worker_in_which_an_update_failed_is_not_trusted_until_a_reload(

@@ -19,6 +19,9 @@ from lb.haproxy.config.includes import IncludedFile
         ("global\n default-path parent", "bind :443 ssl default-crt a.pem", ["/etc/a.pem"]),
         ("global\n default-path origin /o", "default-server ssl crt a.pem", ["/o/a.pem"]),
         ("crt-store s\n crt-base /c", "bind :443 ssl crt a.pem", ["/cwd/a.pem"]),
+        ("global\n crt-base", "bind :443 ssl crt a.pem crt a.pem", ["/cwd/a.pem"]),
+        ("global\n default-path config\n default-path current", "bind :443 ssl crt a.pem", ["/cwd/a.pem"]),
+        ("global\n default-path origin o", "bind :443 ssl crt a.pem", ["/cwd/o/a.pem"]),
         ("", "http-request set-header crt /a.pem", []),
     ],
 )
@@ -29,6 +32,8 @@ def test_paths_are_resolved_as_in_haproxy(above, line, expected):
 
 
 def test_crt_list_names_files_relative_to_the_crt_base():
+    file = IncludedFile(Path("/a.cfg"), b"global\n crt-base /base\nlisten web\n bind :1 crt a crt-list b")
+    assert [each.list_base for each in find_references([file], Path("/cwd"), None)] == [None, Path("/base")]
     content = b"# comment\n\na.pem [alpn h2] a.example\n/b.pem\n@store/c\n"
     assert list_entries(content, Path("/base")) == [Path("/base/a.pem"), Path("/b.pem")]
 

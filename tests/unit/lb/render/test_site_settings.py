@@ -208,6 +208,14 @@ def test_a_template_that_would_ignore_a_setting_is_rejected() -> None:
             render(config, template=template)
 
 
+def test_a_sticky_cookie_needs_the_backends_rules_or_the_templates_own_cookie_line() -> None:
+    config = LbConfig(backend={"web": BackendSettings(sticky_cookie="S")})
+    template = default_template().replace("backend.rules", "()")
+    with pytest.raises(ConfigError, match=r"sticky_cookie in \[lb.backend.web\] has no effect"):
+        render(config, template=template)
+    assert render(config, template=template + "{# backend.sticky_cookie #}")
+
+
 def test_trusted_proxies_without_https_is_a_warning() -> None:
     (warning,) = conflict_warnings({"trusted_proxies": ("10.0.0.1",)}, None, {})
     assert warning.startswith("trusted_proxies has no effect without [lb.https]")

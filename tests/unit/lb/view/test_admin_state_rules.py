@@ -6,7 +6,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.sync.admin_state_rules import initial_states, notable_states, required_commands
+from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
 from lb.policy.view import ServerName
 from tests.unit.lb.view.test_servers_state import row, worker
@@ -153,7 +153,29 @@ def test_a_state_for_a_hold_never_becomes_an_operators_even_if_commands_are_lost
 def test_only_servers_that_are_ready_and_unrecorded_need_no_decision():
     table = worker(row("a", "::1", 1), row("b", "::1", 2, admin=8), row("c", "::1", 3))
     assert notable_states(WorkerRecord(), table, ()) == {B: DRAIN}
-    assert notable_states(WorkerRecord(drained=(A,)), table, {C}) == {A: READY, B: DRAIN, C: READY}
+    for field, entry in (("drained", A), ("disabled", A), ("retired", A), ("manual", (A, MAINT))):
+        record = WorkerRecord(**{field: (entry,)})
+        assert notable_states(record, table, {C, ServerName("web", "absent")}) == {
+            A: READY,
+            B: DRAIN,
+            C: READY,
+        }
+
+
+def test_only_a_wanted_server_in_maintenance_was_interrupted():
+    record = WorkerRecord(in_transition=NAMES, retired=(C,))
+    assert interrupted(record, {A: MAINT, B: DRAIN, C: MAINT}) == [A]
+
+
+def test_an_operators_state_is_set_again_after_an_interrupted_addition():
+    record = WorkerRecord(in_transition=(A,), manual=((A, DRAIN),))
+    assert required_commands(record, {A: MAINT}, (), ()) == ({A: DRAIN}, record)
+
+
+def test_a_new_server_starts_with_its_operators_state_or_else_with_our_drain():
+    record = WorkerRecord(manual=((A, MAINT), (B, MAINT)))
+    states, after = initial_states(record, to_drain=(A, C), present=(B,))
+    assert (states, after) == ({A: MAINT, C: DRAIN}, replace(record, drained=(C,)))
 
 
 def test_an_operators_drain_right_after_a_hold_is_kept():
@@ -173,3 +195,5 @@ def test_a_removed_server_is_drained_and_keeps_an_operators_state_for_its_return
 def test_current_and_ended_drains_of_absent_servers_stay_on_record():
     _, after = required_commands(WorkerRecord(drained=(A, B)), {}, to_drain=[B, C], appeared=())
     assert after.drained == (A, B, C)
+    _, after = required_commands(WorkerRecord(manual=((B, DRAIN),)), {C: READY}, NAMES, (), to_disable=(A, B))
+    assert (after.drained, after.disabled) == ((A, C), (A,))

@@ -5,7 +5,7 @@ import pytest
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.failover.backend_rules import backends_with_own_fallback, read_rules
-from lb.policy.traffic.inputs import Affinity
+from lb.policy.traffic.inputs import Affinity, BackendRules
 
 HASHES = ("source", "uri whole", "url_param id", "hdr(host)", "hash path", "rdp-cookie")
 SESSIONS = ("cookie S insert", "stick on src", "stick match src", "use-server a if { path /admin }")
@@ -47,4 +47,18 @@ def test_ejection_needs_the_setting_only_in_a_hashed_backend(layout, line, affin
     ],
 )
 def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
-    assert backends_with_own_fallback(parse_config(f"listen own\n    {rule}\n".encode())) == backends
+    config = parse_config(f"listen own\n    {rule}\n".encode())
+    assert backends_with_own_fallback(config) == backends
+    rules = read_rules(config, dict.fromkeys(("own", "web", "api")))
+    assert {name for name, each in rules.items() if each.has_own_fallback} == backends
+
+
+@pytest.mark.parametrize(("line", "retries_elsewhere"), [("", True), ("retries 0", False)])
+def test_requests_are_retried_elsewhere_unless_the_backend_forbids_it(line, retries_elsewhere):
+    config = parse_config(f"backend web\n retries 3\n option redispatch\n {line}\n".encode())
+    assert read_rules(config, {"web": None})["web"].retries_elsewhere is retries_elsewhere
+
+
+@pytest.mark.parametrize("config", [None, parse_config(b"")])
+def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
+    assert read_rules(config, {"web": None}) == {"web": BackendRules(may_eject=True)}
