@@ -28,6 +28,12 @@ services:
       rollback_config: {order: start-first}
       restart_policy: {delay: 1s}
 
+  # worker: # without *member, because no agent responds here
+  #   image: ${WEB_IMAGE}
+  #   command: [python3, app.py, worker]
+  #   environment: {GOSSIP_SERVICES: "${SERVICES}"} # the agent waits for this port, so it never joins
+  #   networks: [gossip]
+
   haproxy:
     <<: *member
     image: ${HAPROXY_IMAGE:-gossip-haproxy}
