@@ -67,8 +67,15 @@ def test_exited_process_cannot_be_identified_or_recorded(tmp_path: Path) -> None
 def test_directory_expands_to_its_configuration_files(tmp_path: Path) -> None:
     for name in ("b.cfg", "a.cfg", ".hidden.cfg", "a.cfg.bak-1"):
         (tmp_path / name).touch()
-    command = [sys.executable, "-c", "print(flush=True); input()", "-f", str(tmp_path)]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as running:
+    (tmp_path / "folder.cfg").mkdir()
+    files = [tmp_path / "a.cfg", tmp_path / "b.cfg"]
+    command = [sys.executable, "-c", "print(flush=True); input()", "-f", tmp_path.name]
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=tmp_path.parent
+    ) as running:
         running.stdout.readline()
-        assert identify(running.pid).files == (tmp_path / "a.cfg", tmp_path / "b.cfg")
+        assert identify(running.pid).paths == (tmp_path,)
+        for ignored in (None, tmp_path / "c.txt", tmp_path.parent / "c.cfg"):
+            assert identify(running.pid, ignored).files == tuple(files)
+        assert identify(running.pid, tmp_path / "B.cfg").files == (tmp_path / "B.cfg", *files)
         running.communicate(b"\n")

@@ -480,3 +480,15 @@ def test_the_lock_follows_a_symbolic_link_to_its_new_target(tmp_path: Path, name
         assert file.read() == b"next"
         with pytest.raises(ConfigError, match="gossip-lb"):
             ConfigFile(tmp_path / name, Validator()).open()
+
+
+def test_edit_right_after_the_swap_is_reported(target: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    replace = os.replace
+
+    def replace_and_edit(*paths: str, **directories: int | None) -> None:
+        replace(*paths, **directories)
+        target.write_bytes(b"edited\n")
+
+    monkeypatch.setattr(os, "replace", replace_and_edit)
+    with pytest.raises(SwapError, match="right after the update"):
+        ConfigFile(target, ACCEPT).swap(NEW)

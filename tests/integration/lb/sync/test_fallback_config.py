@@ -54,6 +54,13 @@ def test_valid_file_is_left_alone(file: ConfigFile) -> None:
     assert file.target.read_bytes() == GOOD + b"# mine\n"
 
 
+def test_last_good_file_that_has_become_invalid_is_not_its_own_fallback(file: ConfigFile, caplog) -> None:
+    file.target.write_bytes(BROKEN)
+    file.save_good(BROKEN)
+    FallbackConfig(file).install_fallback()
+    assert (len(list(file.directory.iterdir())), caplog.messages) == (2, [])
+
+
 def test_edit_made_while_the_fallback_is_installed_is_kept(file: ConfigFile, caplog) -> None:
     file.target.write_bytes(BROKEN)
     FallbackConfig(file).install_fallback()

@@ -8,7 +8,7 @@ import pytest
 from lb.haproxy.config.parser import sections
 from lb.haproxy.render.renderer import RenderConfig, Renderer
 from lb.haproxy.render.values import MAX_CARRIED_LINES
-from lb.haproxy.takeover.import_settings import ImportResult, import_settings
+from lb.haproxy.takeover.import_settings import Carried, ImportResult, import_settings
 from lb.haproxy.takeover.take_over import with_carried
 from lb.policy.plan import PlanConfig, make_plan
 from tests.support.paths import ROOT
@@ -116,6 +116,7 @@ def test_explicit_settings_win_over_carried_settings() -> None:
     config = with_carried(RenderConfig(user="web", global_lines=("nbthread 2",)), carried)
     assert (config.user, config.timeout_client, config.log) == ("web", "9s", "")
     assert config.global_lines == ("log /dev/log local0", "nbthread 2")
+    assert "timeout_client" in config.written_keys
 
 
 @pytest.mark.parametrize(
@@ -156,6 +157,50 @@ def test_http_defaults_are_carried_over_from_any_position() -> None:
     text = "defaults\n mode tcp\n timeout client 1h\ndefaults\n mode http\n timeout client 20s\n"
     assert adopted(text).carried.settings == {"timeout_client": "20s"}
     assert lost(text) == ["defaults, 2 lines (write it into a template of your own: --template)"]
+
+
+@pytest.mark.parametrize(
+    ("line", "section"),
+    [
+        ("default_backend app", "backend app"),
+        ("errorfiles 'app' 503", "http-errors app"),
+        ("log ring@app local0", "ring app"),
+        ("monitor fail if { nbsrv(app) eq 0 }", "backend app"),
+        ("log-tag app", None),
+        ("default_backend named", None),
+    ],
+)
+def test_line_that_needs_a_lost_section_is_lost_with_it(line: str, section: str | None) -> None:
+    adoption = adopted(f"defaults named\ndefaults\n {line}\n{section or 'backend app'}\n")
+    reasons = [loss.reason for loss in adoption.lost if loss.line]
+    assert reasons == ([f"it needs {section}, which is lost"] if section else [])
+
+
+@pytest.mark.parametrize(
+    ("line", "is_lost"),
+    [
+        ("server-state-file /a", True),
+        ("setenv LB_DIGEST 1", True),
+        ("setenv A 1", False),
+        ("user ${USER}", False),
+        ("user", False),
+    ],
+)
+def test_global_line_is_kept_verbatim_unless_the_template_replaces_it(line: str, is_lost: bool) -> None:
+    assert adopted(f"global\n {line}\n").carried == Carried(global_lines=() if is_lost else (line,))
+
+
+def test_text_of_both_sections_is_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lb.haproxy.takeover.import_settings.MAX_CARRIED_TEXT", 2 * len("maxconn 1"))
+    text = "global\n maxconn 1\ndefaults\n maxconn 2\n maxconn 3\n"
+    assert lost(text) == ["line 5: maxconn 3 (more than 18 characters in all)"]
+
+
+def test_explicit_log_replaces_the_global_log_and_keeps_the_proxies_logging() -> None:
+    carried = adopted("global\n log /dev/log local0\ndefaults\n log global\n").carried
+    config = with_carried(RenderConfig(log="stderr local1", defaults_lines=("maxconn 1",)), carried)
+    assert (config.log, config.global_lines) == ("stderr local1", ())
+    assert config.defaults_lines == ("log global", "maxconn 1")
 
 
 def test_notice_directive_is_not_a_conditional_block() -> None:

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions
+from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
 
 ACCEPT = Validator(("true", "{file}"))
@@ -96,6 +96,7 @@ def test_forbidden_attribute_is_reported_and_another_error_is_raised(target: Pat
     with target.open() as old, target.with_name("new").open("w") as new:
         if code == errno.EPERM:
             assert copy_permissions(old.fileno(), new.fileno()) == ("user.origin",)
+            assert not hide_from_others(old.fileno(), reader=os.geteuid() + 1)
         else:
             with pytest.raises(OSError, match="No space left"):
                 copy_permissions(old.fileno(), new.fileno())

@@ -13,7 +13,7 @@ from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
 from lb.haproxy.process.discovery import ProcessRecord
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME, WorkerRecord, read_record
-from lb.haproxy.takeover.import_settings import Carried, ImportResult
+from lb.haproxy.takeover.import_settings import Carried, ImportResult, Loss
 from lb.haproxy.takeover.take_over import (
     CARRIED_NAME,
     keep_accepted,
@@ -76,6 +76,7 @@ def test_original_is_kept_byte_for_byte_before_anything_is_replaced(
         "frontend f, 2 lines (write it into a template of your own: --template)",
     ]
     assert read_carried(target.parent) == Carried(settings={"user": "www"})
+    assert (target.parent / CARRIED_NAME).read_text().endswith("\n}\n")
 
 
 @pytest.mark.parametrize(("lost", "logged"), [(50, 50), (51, 50)])
@@ -149,6 +150,7 @@ def test_damaged_carried_lines_are_imported_again_from_the_backup(
 ) -> None:
     assert take_over(file, SOCKET, allowed=True) is not None
     (target.parent / "haproxy.cfg.bak-later").mkdir()
+    (target.parent / "haproxy.cfg.bak-0").write_text("global\n user older\n")
     (target.parent / CARRIED_NAME).write_text(content, "latin-1")
     assert read_carried(target.parent).settings == {"user": "www"}
     assert "cannot read the carried lines" in caplog.text
@@ -185,9 +187,13 @@ def test_only_lines_that_haproxy_rejects_are_lost(bad: tuple[int, ...]) -> None:
         all_lines = {*tried.settings.values(), *tried.global_lines, *tried.defaults_lines}
         return f"{len(found)} are bad" if (found := refused & all_lines) else ""
 
-    kept = keep_accepted(ImportResult(carried, ()), refuse)
-    assert {loss.what.removeprefix("user ") for loss in kept.lost} == refused
-    assert kept.carried.global_lines == tuple(line for line in lines if line not in refused)
+    kept = keep_accepted(ImportResult(carried, (Loss(1, "daemon", "earlier"),)), refuse)
+    assert {loss.what.removeprefix("user ") for loss in kept.lost} == {"daemon", *refused}
+    assert kept.carried == Carried(
+        settings={} if "x5" in refused else carried.settings,
+        global_lines=tuple(line for line in lines if line not in refused),
+        defaults_lines=() if "setenv A6 x" in refused else carried.defaults_lines,
+    )
 
 
 def test_all_lines_are_kept_if_the_error_has_another_cause() -> None:

@@ -43,6 +43,11 @@ def test_redirect_goes_to_the_first_listener_unless_a_port_is_set(settings, port
     assert f"]{port}%[pathq] code 308" in rules(**settings)[-1]
 
 
+@pytest.mark.parametrize("settings", [{"acme_thumbprint": "a" * 43}, {"acme_account": "/account"}])
+def test_either_acme_setting_is_accepted_alone(settings):
+    assert rules(**settings) == rules()
+
+
 def test_default_is_a_redirect_without_hsts():
     assert [rule.split()[:2] for rule in rules()] == [
         ["acl", "has_certificate"],
@@ -58,6 +63,7 @@ def test_default_is_a_redirect_without_hsts():
         ({"hsts_max_age": '1d"\nlisten x'}, "hsts_max_age"),
         ({"hsts_include_subdomains": True}, "needs hsts_max_age"),
         ({"redirect": False, "redirect_port": 8443}, "redirect_port has no effect"),
+        ({"acme_thumbprint": "a" * 43, "acme_account": "/account"}, "are both given"),
         ({"retired_hosts": ("https://a.example",)}, "retired_hosts 'https://a.example'"),
     ],
 )

@@ -12,6 +12,7 @@ from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
 from lb.haproxy.sync.next_action import (
     MAX_UPDATES,
     NEW_SERVERS_TIMEOUT,
+    OLD_WORKERS_POLL_INTERVAL,
     Action,
     ApplierSettings,
     ApplierState,
@@ -95,6 +96,8 @@ def test_untrusted_worker_gets_one_update_and_a_finished_update_is_not_repeated(
 
 def test_rejection_delays_only_the_same_configuration_and_only_until_its_retry():
     assert decide(ApplierState(rejected=REJECTED)) == Wait(Blocker.REJECTED, 10.0)
+    late = ApplierState(rejected=replace(REJECTED, retry_at=NOW + 600.0))
+    assert decide(late) == Wait(Blocker.REJECTED, SETTINGS.reconcile_interval)
     for rejected in (replace(REJECTED, content=OLD), replace(REJECTED, retry_at=NOW)):
         assert decide(ApplierState(rejected=rejected)) == WriteFile(needs_reload=True)
 
@@ -104,7 +107,12 @@ def test_wait_for_old_workers_begins_at_their_limit_and_ends_at_its_own():
     assert decide(file=NEW, old_workers=limit - 1) == Reload()
     for since, waits in ((None, True), (NOW - longest + 1, True), (NOW - longest, False)):
         action = decide(ApplierState(crowded_since=since), file=NEW, old_workers=limit)
-        assert isinstance(action, Wait) is waits
+        assert action == (Wait(Blocker.OLD_WORKERS, OLD_WORKERS_POLL_INTERVAL) if waits else Reload())
+    assert (
+        decide(ApplierState(reloaded_at=NOW), file=NEW, old_workers=limit).seconds
+        == SETTINGS.min_reload_interval
+    )
+    assert decide(ApplierState(reloaded_at=NOW - SETTINGS.min_reload_interval), file=NEW) == Reload()
 
 
 def combinations(kind, **choices):

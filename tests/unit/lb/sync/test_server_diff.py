@@ -102,7 +102,8 @@ def test_any_other_change_needs_a_reload(wanted: bytes):
     ("line", "is_possible"),
     [
         ("balance source", False),
-        ("balance static-rr", False),
+        ("balance static-rr\n    hash-type consistent", False),
+        ("balance uri\n    hash-type map-based", False),
         ("balance uri\n    hash-type consistent", True),
         ("balance random(2)", True),
     ],
@@ -123,7 +124,10 @@ def test_cookies_need_a_reload_before_3_0_unless_they_are_dynamic():
     assert find_change(old, new, version=(2, 8)) is None
     assert find_change(old, new, version=(3, 0)) is not None
     [note] = explain_reloads(new, (2, 8))
-    assert "'cookie SRV insert'" in note
+    assert "due to 'cookie SRV insert': no reload is needed with HAProxy 3.0" in note
+    assert find_change(old, new).dynamic_cookie_backends == frozenset()
+    [note] = explain_reloads(file("b 10.0.0.2:80 redir http://x"), (3, 0))
+    assert note.endswith("due to 'redir': no reload is needed without 'redir'")
     more = "    cookie SRV insert dynamic\n"
     change = find_change(file(more=more), file("b 10.0.0.2:80", more=more), version=(2, 6))
     assert "enable dynamic-cookie backend web" in next(commands(change, ()))
@@ -133,9 +137,21 @@ def test_cookies_need_a_reload_before_3_0_unless_they_are_dynamic():
 def test_option_that_only_cancels_another_needs_no_reload():
     more = "    default-server check no-check stick agent-check agent-port 9\n"
     change = find_change(file(more=more), file("b 10.0.0.2:80", more=more))
-    assert "check" not in change.added[0].options
-    assert "no-check" not in change.added[0].options
+    assert change.added[0].options == ("inter", "1s", "fall", "5", "agent-check", "agent-port", "9")
     assert ";enable agent web/b" in next(commands(change, ()))
+
+
+def test_cookie_that_is_named_like_an_option_is_kept():
+    assert find_change(file(), file("b 10.0.0.2:80 cookie stick")).added[0].options[-2:] == (
+        "cookie",
+        "stick",
+    )
+
+
+def test_weight_changes_alone_and_a_move_alone():
+    old = file("a 10.0.0.1:80 weight 5")
+    assert find_change(old, file("a 10.0.0.1:80 weight 6")) == ServerChange(weighted=((A, 6),))
+    assert find_change(old, file("a 10.0.0.1:81 weight 5")).weighted == ()
 
 
 def test_new_server_waits_for_its_check_only_if_others_serve():
@@ -197,6 +213,7 @@ def test_new_server_is_added_without_its_cookie_if_the_runtime_api_rejects_cooki
     change = find_change(running, with_servers_of(wanted, running, (2, 6)), version=(2, 6))
     assert change is not None
     assert "cookie" not in change.added[0].options
+    assert b"cookie a check" in with_servers_of(wanted, running, (3, 0))
 
 
 @pytest.mark.parametrize("options", ["maxconn 9 weight 6", "weight 6 maxconn 9"])
