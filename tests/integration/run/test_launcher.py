@@ -9,6 +9,7 @@ import pytest
 
 from gossip.original_environment import LAUNCHER_VARIABLE
 from gossip.run.init import DEFAULT_KILL_TIMEOUT, read_kill_timeout
+from gossip.run.parent import MAX_WAIT
 from gossip.run.process_table import is_running
 from tests.integration.run.harness import INIT, RUN
 from tests.support.waiting import eventually
@@ -83,6 +84,19 @@ def test_next_agent_gets_what_the_previous_one_reported_and_no_descriptor_leaks(
     assert "--wait-for-port 0.0 --wait-for-address\n" in parent.errors
     folder = Path(f"/proc/{parent.process.pid}/fd")
     eventually(lambda: sum(path.is_fifo() for path in folder.iterdir()) == 1, what="only one pipe is open")
+
+
+def test_idle_parent_sleeps_as_long_as_its_timer_allows(parent, launcher):
+    code = """import _signal, os, gossip.cli.main
+def setitimer(which, seconds, real=_signal.setitimer):
+    if seconds > 1:
+        os.write(2, b"sleeps for %d s" % seconds)
+    real(which, seconds)
+_signal.setitimer = setitimer
+exit(gossip.cli.main.main())"""
+    launcher(IDLE)
+    parent.start("run", "sleep", "600", entrypoint=(sys.executable, "-c", code))
+    parent.wait_for(f"sleeps for {MAX_WAIT:.0f} s")
 
 
 def test_missing_launcher_is_named_and_the_application_runs_on(parent, launcher, tmp_path):

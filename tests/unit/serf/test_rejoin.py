@@ -408,7 +408,7 @@ def test_seed_contact_rate_does_not_grow_with_the_cluster_size(others, most):
         rounds += len(seed_lookups(rig))
         resolve_all(rig)
         rig.forget()
-    assert rounds / minutes <= most
+    assert 0.5 < rounds / minutes <= most
 
 
 @pytest.mark.parametrize(("error", "is_reconnecting"), [("", True), ("refused", False)])

@@ -25,6 +25,11 @@ def test_config_files_are_read_from_the_command_line(words: str, files: tuple[st
     assert parse_command_line(words.split())[0] == files
 
 
+def test_only_options_that_affect_validation_are_kept() -> None:
+    words = "haproxy -W -db -dr -S /m.sock -L peer -f a.cfg"
+    assert parse_command_line(words.split())[1] == ("-W", "-dr", "-L", "peer")
+
+
 def test_record_matches_only_the_recorded_process(tmp_path: Path) -> None:
     record = ProcessRecord(tmp_path / "record")
     assert record.find() is None

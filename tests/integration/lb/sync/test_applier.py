@@ -14,6 +14,7 @@ from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
+from lb.haproxy.sync.worker_monitor import WorkerMonitor
 from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.sync.applier_harness import (
@@ -23,6 +24,7 @@ from tests.integration.lb.sync.applier_harness import (
     drained,
     full_rounds,
     runs,
+    sync_target,
 )
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
@@ -142,6 +144,16 @@ async def test_drain_is_tried_again_after_an_error(
         await eventually_async(lambda: "cannot set drained servers" in caplog.text)
         hidden.rename(site.sockets.admin)
         await eventually_async(lambda: _is_drained(site))
+
+
+async def test_repeated_failure_to_drain_is_logged_once(site: HAProxySite, caplog) -> None:
+    async with site.running(site.content({"a": 1})):
+        states = sync_target(site).admin_states
+        states.drain({ServerName("web", "a")})
+        site.sockets.admin.unlink()
+        monitor = WorkerMonitor(site.haproxy, states, bool, bool)
+        assert [await monitor._reconcile(is_full=True) for _ in range(2)] == [False, False]
+        assert caplog.messages.count("cannot set drained servers") == 1
 
 
 async def _is_drained(site: HAProxySite) -> bool:

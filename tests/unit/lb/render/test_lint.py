@@ -79,3 +79,9 @@ def test_template_with_conditional_backends_gets_no_advice() -> None:
         "backend {{ backend.name }}\n", ".if defined(X)\nbackend {{ backend.name }}\n"
     )
     assert health_check_note(Renderer(config, template + ".endif\n"), plan("a")) == ""
+
+
+def test_backend_that_the_template_lacks_gets_no_note() -> None:
+    config = RenderConfig(frontends=(Frontend("http", (":80",), "nodes"),))
+    template = "global\n    setenv LB_DIGEST {{ digest }}\nbackend other\n    mode http\n"
+    assert health_check_note(Renderer(config, template), plan("a")) == ""

@@ -7,7 +7,7 @@ from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import RenderConfig, Renderer
-from lb.haproxy.render.resilience_defaults import Protection, protect
+from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
@@ -196,3 +196,10 @@ def test_rule_against_retrying_posts_precedes_user_rules() -> None:
     at = next(number for number, line in enumerate(lines) if "disable-l7-retry" in line)
     assert lines[at + 2] == ".if defined(Y)"
     assert b"disable-l7-retry" in extract_managed_lines(rendered(ORDINARY).encode())
+
+
+@pytest.mark.parametrize(
+    ("line", "added"), [("maxconn 9", ("max-spread-checks 10ms",)), ("max-spread-checks 1s", ())]
+)
+def test_first_checks_are_hastened_unless_the_operator_has_set_their_spread(line: str, added) -> None:
+    assert missing_global_lines(UserConfig(f"global\n    {line}\n".encode())) == added
