@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lb.policy.error_rate import ErrorRates
+from lb.policy.traffic.busy import EPISODE_GAP, SHEDDING_GAP
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import AttemptCounters, WorkerView
@@ -17,6 +18,11 @@ REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
 
 def in_http_mode(*rows):
     return {name: replace(view, responses=0) for name, view in servers(*rows).items()}
+
+
+def counted(state, waiting, served):
+    view = in_http_mode(state)[A]
+    return {A: replace(view, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
 
 
 def kept_after(*samples, failed=(), **rules):
@@ -86,9 +92,12 @@ def test_a_server_is_not_kept_if_its_agent_has_failed_or_the_operator_has_a_fall
     ],
 )
 def test_a_busy_server_is_kept_unless_it_responds_and_still_falls_behind(counts, kept):
-    slow = in_http_mode(SLOW)[A]
-    samples = (
-        {A: replace(slow, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
-        for waiting, served in counts
-    )
+    samples = (counted(SLOW, waiting, served) for waiting, served in counts)
     assert kept_after(in_http_mode(HEALTHY), *samples) == kept
+
+
+@pytest.mark.parametrize(("calm", "kept"), [(2 * EPISODE_GAP, []), (SHEDDING_GAP + 1, [A])])
+def test_a_server_that_has_fallen_behind_is_kept_again_only_after_a_long_calm(calm, kept):
+    peak = [counted(SLOW, 20, 0), counted(SLOW, 20, 20), counted(SLOW, 25, 40)]
+    pause = [counted(HEALTHY, 0, 65)] * int(calm)
+    assert kept_after(in_http_mode(HEALTHY), *peak, *pause, counted(SLOW, 20, 65)) == kept
