@@ -97,8 +97,13 @@ def test_database_outage_does_not_spread_a_bad_release(shop: Shop, release: str,
         outage = shop.roll_out_with_outage(load, release, seconds)
         assert len(shop.reached(release)) == MAX_UNAVAILABLE, shop.report(release)
         assert outage.exit_codes == [124] * HOSTS, shop.report(release)
-        bad_hosts = {host.name for host in shop.reached(release)}
-        eventually(lambda: shop.site.hosts_out() == bad_hosts, TIMEOUT, lambda: shop.report(release))
+        good = {host.address for host in shop.site.hosts if host not in shop.reached(release)}
+        # During a long outage, each load balancer keeps the bad host as its last server.
+        eventually(
+            lambda: all(each.in_rotation() == good for each in shop.site.balancers),
+            TIMEOUT,
+            lambda: shop.report(release),
+        )
         assert not any(exchange.problem for exchange in load.wait_for(RATE))
 
 
