@@ -35,6 +35,7 @@ RATE = 200
 WARM_UP, PERIOD = 6.0, 30.0
 """Seconds before and of a measurement. gossip-lb's slowest periodic task runs once in `PERIOD`."""
 REPEATS = 11
+PING_INTERVAL, ACK_TIMEOUT = 0.002, 0.5
 ANNOUNCE_INTERVAL = 0.0005
 APPLICATION = f"""global
     nbthread 1
@@ -88,7 +89,7 @@ def measure_agent(site: Site, tree: Path) -> Figures:
     time.sleep(WARM_UP)
     title = f"An agent at rest among {MEMBERS:,} members"
     figures = {f"{title}, ms/s": _daemon_usage(agent, PERIOD / 2)}
-    peer.announce_failed_member()
+    peer.fail()
     time.sleep(WARM_UP)
     figures[f"{title} and one failed member, ms/s"] = _daemon_usage(agent, PERIOD)
     assert len(agent.members()) == MEMBERS + 1, "the agent has lost members"
@@ -99,28 +100,38 @@ PARTS = {"balancer": measure_balancer, "commands": measure_commands, "agent": me
 
 
 class _Peer:
-    """Sends datagrams to the agent of `member`."""
+    """Sends datagrams to the agent of `member`. The peer joins, because only acks to members carry news."""
+
+    NAME, ADDRESS = "peer", "127.7.0.1"
 
     def __init__(self, member: Member) -> None:
         self._name = member.name
         self._envelope = Envelope(compress=False, keyring=None)
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
-        self._socket.settimeout(TIMEOUT)
-        self._socket.bind(("127.8.0.1", 0))  # the address of the first fake member
+        self._socket.settimeout(ACK_TIMEOUT)
+        self._socket.bind((self.ADDRESS, PORT))
         self._socket.connect((member.address, PORT))
+        self._send(
+            encode(Alive(1, self.NAME, pack_address(self.ADDRESS), PORT, b"", bytes(PROTOCOL_VERSIONS)))
+        )
 
     def drain_broadcasts(self) -> None:
         """Ping until the acks carry no news. Gossip alone needs minutes to pass on thousands of joins."""
-        eventually(lambda: len(self._ping()) == 1, TIMEOUT, "an empty broadcast queue", interval=0)
+        eventually(lambda: len(self._ping()) > 1, TIMEOUT, "an ack with news")
+        eventually(
+            lambda: len(self._ping()) == 1, TIMEOUT, "an empty broadcast queue", interval=PING_INTERVAL
+        )
 
-    def announce_failed_member(self) -> None:
-        """Announce a new member, and its failure."""
-        alive = Alive(1, "failed", pack_address("127.7.0.1"), PORT, b"", bytes(PROTOCOL_VERSIONS))
-        self._send(encode(alive), encode(Dead(1, alive.node, name_of(0))))
+    def fail(self) -> None:
+        """Announce this peer's failure in the name of another member."""
+        self._send(encode(Dead(1, self.NAME, name_of(0))))
 
     def _ping(self) -> list[bytes]:
         self._send(encode(Ping(1, self._name)))
-        return self._envelope.open_packet(self._socket.recv(65536), 0.0)
+        try:
+            return self._envelope.open_packet(self._socket.recv(65536), 0.0)
+        except TimeoutError:
+            return []  # the agent limits the datagrams of one sender
 
     def _send(self, *parts: bytes) -> None:
         self._socket.send(self._envelope.packet(parts, crc=True))
