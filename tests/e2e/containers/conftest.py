@@ -1,9 +1,11 @@
 """Fixtures: images and packages are built once per session, and sites are started per test or module."""
 
+import fcntl
 import itertools
 import os
 import shutil
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -70,6 +72,17 @@ def standalone_network(new_site: Callable[..., ComposeSite]) -> Iterator[str]:
     """A network for standalone containers."""
     with internal_network(new_site().name) as network:
         yield network
+
+
+@pytest.fixture(scope="module")
+def sole_user_of_labels() -> Iterator[None]:
+    """Keep other modules from using the label ``gossip.service`` on this machine's Docker daemon.
+
+    An agent with ``--docker`` sees every labelled container, so it would log or advertise another test's.
+    """
+    with Path(tempfile.gettempdir(), f"gossip-test-labels-{os.getuid()}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from tests.e2e.containers.relay import Relay
 from tests.support.agents import OURS, Agent, agents
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.docker, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.docker, pytest.mark.usefixtures("sole_user_of_labels"), pytest.mark.timeout(300)]
 
 Start = Callable[..., AbstractContextManager[Container]]
 SERVER = ("-m", "http.server", "8000")

@@ -81,7 +81,7 @@ class Shop:
         *(pytest.param(name, marks=pytest.mark.soak) for name in ("labels-v1", "inside-v1", "inside-v2")),
     ],
 )
-def shop(request, new_site, images) -> Iterator[Shop]:
+def shop(request, new_site, images, sole_user_of_labels) -> Iterator[Shop]:
     """A running site. "v1" stands for the machine's own Compose, which is version 1 on Debian 12."""
     setup, version = request.param.split("-")
     overlays = [f"{SHOP}/labels.yaml"] if setup == "labels" else []

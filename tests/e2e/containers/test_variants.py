@@ -63,6 +63,7 @@ def responds(site: ComposeSite) -> bool:
     return False
 
 
+@pytest.mark.usefixtures("sole_user_of_labels")
 def test_labelled_containers_come_and_go_and_their_agent_is_replaced_without_a_lost_request(
     new_site: Callable[..., ComposeSite], agent_image: str
 ) -> None:
