@@ -83,16 +83,18 @@ def pytest_timeout_set_timer() -> Iterator[None]:
 
 
 def _restore_signals() -> None:
-    """Let SIGINT and SIGHUP reach the tests' child processes even if pytest was started with them ignored.
+    """Let signals reach the tests' child processes even if pytest was started with these signals ignored.
 
-    A shell ignores SIGINT for a background job, and nohup ignores SIGHUP. A child process inherits an ignored
-    signal, whereas a handler is reset to the default action when the child executes a program.
+    A shell ignores SIGINT and SIGQUIT for a background job, and nohup ignores SIGHUP. A child process
+    inherits an ignored signal, whereas a handler is reset to the default action when the child executes a
+    program.
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
-        # This handler does nothing, so pytest itself still survives a hangup, as nohup promises.
-        signal.signal(signal.SIGHUP, lambda _number, _frame: None)
+    for number in (signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            # This handler does nothing, so pytest itself still survives the signal.
+            signal.signal(number, lambda _number, _frame: None)
 
 
 @pytest.fixture(scope="session", autouse=True)
