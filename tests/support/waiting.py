@@ -53,7 +53,7 @@ def eventually(
         now = time.monotonic()
         if now - start >= seconds:
             raise WaitTimeoutError(f"timed out after {seconds:g} s: {what() if callable(what) else what}")
-        time.sleep(interval or max(MIN_INTERVAL, now - check_start))
+        time.sleep(max(MIN_INTERVAL, now - check_start) if interval is None else interval)
 
 
 async def eventually_async(
