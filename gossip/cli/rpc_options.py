@@ -16,7 +16,7 @@ from gossip.settings.lenient import bare
 P = ParamSpec("P")
 R = TypeVar("R")
 
-ADVICE = "Is it running? Try 'systemctl status gossip-agent', or give its address with --rpc-addr."
+ADVICE = "Is it running? Try 'systemctl status gossip-agent' or 'docker logs', or set --rpc-addr."
 SERF_COMMANDS = frozenset(
     (
         "event",

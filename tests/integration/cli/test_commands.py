@@ -322,7 +322,7 @@ def test_unreachable_agent_is_reported_with_its_address_and_advice(words, capsys
     assert run([*words, "-rpc-addr=127.2.1.1:1"]) == 1
     assert capsys.readouterr().err == (
         "Error connecting to Serf agent: cannot reach an agent at 127.2.1.1:1: connection refused. "
-        "Is it running? Try 'systemctl status gossip-agent', or give its address with --rpc-addr.\n"
+        "Is it running? Try 'systemctl status gossip-agent' or 'docker logs', or set --rpc-addr.\n"
     )
 
 
