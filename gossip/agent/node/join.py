@@ -17,7 +17,7 @@ from typing import Protocol
 import trio
 
 from gossip.agent.node.resolve import Lookup, resolve_seed
-from gossip.agent.node.seed_table import CHECK_INTERVAL, Outcome, SeedTable, check_probability
+from gossip.agent.node.seed_table import Outcome, SeedTable, next_wait
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.effects import ContactSeed, JoinEffect, JoinEnded, ResolveSeeds
@@ -154,10 +154,11 @@ class Joins:
 
     async def _check_periodically(self) -> None:
         while True:
-            await trio.sleep(CHECK_INTERVAL)
-            alive = self._node.count_alive()
-            if self._rng.random() < check_probability(alive):
-                for seed in set(self.table.to_check(is_alone=alive == 1)) - self._checking:
+            wait = next_wait(self._node.count_alive(), self._rng.random)
+            await trio.sleep(wait.seconds)
+            if wait.ends_in_check:
+                is_alone = self._node.count_alive() == 1
+                for seed in set(self.table.to_check(is_alone=is_alone)) - self._checking:
                     self._start(partial(self._check, seed))
 
     async def _check(self, seed: str) -> None:

@@ -5,7 +5,7 @@ while nothing is missing: when hosts boot, it may resolve only to nearby contain
 form. The agent therefore checks its seeds periodically, and contacts the addresses that no live member has.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from enum import Enum, auto
 from ipaddress import ip_address
 from math import inf
@@ -19,6 +19,8 @@ CHECK_INTERVAL = 5.0
 """Seconds between two rounds of checks."""
 CHECKS_PER_ROUND = 3
 """Average number of members that resolve the seeds in each round, regardless of the cluster size."""
+MAX_ROUNDS_AHEAD = 12
+"""Rounds after which an agent draws again, because the cluster may have shrunk."""
 CONTACTS_PER_CHECK = 3
 """Maximum number of one seed's addresses that a check contacts."""
 RESPONSE_LIFETIME = 20.0
@@ -46,9 +48,22 @@ class _Contacts(NamedTuple):
     last_at: float
 
 
-def check_probability(alive: int) -> float:
-    """Return the probability that one of `alive` members checks its seeds in a round."""
-    return CHECKS_PER_ROUND / max(alive, CHECKS_PER_ROUND)
+class Wait(NamedTuple):
+    """How long an agent sleeps, and whether it then checks its seeds."""
+
+    seconds: float
+    ends_in_check: bool
+
+
+def next_wait(alive: int, random: Callable[[], float]) -> Wait:
+    """Draw the next round in which one of `alive` members checks its seeds.
+
+    The rounds are drawn ahead, because waking up in each round would add a tenth to an idle agent's CPU time.
+    """
+    for rounds in range(1, MAX_ROUNDS_AHEAD + 1):
+        if random() * alive < CHECKS_PER_ROUND:
+            return Wait(rounds * CHECK_INTERVAL, ends_in_check=True)
+    return Wait(MAX_ROUNDS_AHEAD * CHECK_INTERVAL, ends_in_check=False)
 
 
 def _is_name(seed: str) -> bool:

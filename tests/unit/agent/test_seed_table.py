@@ -1,10 +1,11 @@
 """Which seeds an agent checks, which addresses it contacts, and which it reports as silent."""
 
+from random import Random
+
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from gossip.agent.node.seed_table import (
+    CHECK_INTERVAL,
     CHECKS_PER_ROUND,
     CONTACTS_PER_CHECK,
     RESPONSE_LIFETIME,
@@ -12,7 +13,7 @@ from gossip.agent.node.seed_table import (
     SILENT_AFTER,
     Outcome,
     SeedTable,
-    check_probability,
+    next_wait,
 )
 from gossip.serf.seeds import MAX_SEEDS
 from gossip.wire.address import Address
@@ -29,9 +30,17 @@ def table():
     return table
 
 
-@given(st.integers(1, 16_000))
+@pytest.mark.parametrize("alive", [0, 1, 3, 4, 32, 200])
 def test_lookups_per_round_do_not_grow_with_the_cluster(alive):
-    assert alive * check_probability(alive) == pytest.approx(min(alive, CHECKS_PER_ROUND))
+    random = Random(0).random
+    waits = [next_wait(alive, random) for _ in range(4000)]
+    rounds = sum(wait.seconds for wait in waits) / CHECK_INTERVAL
+    checks = sum(wait.ends_in_check for wait in waits)
+    assert alive * checks / rounds == pytest.approx(min(alive, CHECKS_PER_ROUND), rel=0.1)
+
+
+def test_a_member_of_a_large_cluster_wakes_up_once_a_minute():
+    assert next_wait(5000, Random(0).random) == (60, False)
 
 
 def test_ip_addresses_are_checked_only_without_peers(table):
