@@ -24,12 +24,14 @@ from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, Dead, Ping
 from tests.support.fake_agents import PORT
 from tests.support.load import Http, Traffic
-from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Member, Site
+from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Flags, Member, Site
 from tests.support.waiting import eventually
 
 Figures = dict[str, float]
 
 SERVERS, MEMBERS = 100, 5000
+AT_REST = f"An agent at rest among {MEMBERS:,} members"
+MISSING_SEED = "127.7.0.2"
 RATE = 200
 """Requests per second. Each server gets a request in every few polls."""
 WARM_UP, PERIOD = 6.0, 30.0
@@ -82,21 +84,27 @@ def measure_commands(site: Site, tree: Path) -> Figures:
 
 def measure_agent(site: Site, tree: Path) -> Figures:
     """Measure an agent at rest. In a large cluster, some member has usually failed in the last day."""
-    agent = site.add_host(application=None, program=program(tree, "gossip"))
-    _surround(agent, MEMBERS, {"role": "backend"})
-    peer = _Peer(agent)
-    peer.drain_broadcasts()
-    time.sleep(WARM_UP)
-    title = f"An agent at rest among {MEMBERS:,} members"
-    figures = {f"{title}, ms/s": _daemon_usage(agent, PERIOD / 2)}
+    agent, peer = _agent_at_rest(site, tree, {})
+    figures = {f"{AT_REST}, ms/s": _daemon_usage(agent, PERIOD)}
     peer.fail()
     time.sleep(WARM_UP)
-    figures[f"{title} and one failed member, ms/s"] = _daemon_usage(agent, PERIOD)
+    figures[f"{AT_REST} and one failed member, ms/s"] = _daemon_usage(agent, PERIOD)
     assert len(agent.members()) == MEMBERS + 1, "the agent has lost members"
     return figures
 
 
-PARTS = {"balancer": measure_balancer, "commands": measure_commands, "agent": measure_agent}
+def measure_missing_seed(site: Site, tree: Path) -> Figures:
+    """Measure an agent at rest while a seed is down. The agent looks for that seed among all members."""
+    agent, _ = _agent_at_rest(site, tree, {"retry-join": [MISSING_SEED], "retry-interval": "1h"})
+    return {f"{AT_REST}, with a seed that is down, ms/s": _daemon_usage(agent, PERIOD)}
+
+
+PARTS = {
+    "balancer": measure_balancer,
+    "commands": measure_commands,
+    "agent": measure_agent,
+    "missing-seed": measure_missing_seed,
+}
 
 
 class _Peer:
@@ -135,6 +143,15 @@ class _Peer:
 
     def _send(self, *parts: bytes) -> None:
         self._socket.send(self._envelope.packet(parts, crc=True))
+
+
+def _agent_at_rest(site: Site, tree: Path, flags: Flags) -> tuple[Member, _Peer]:
+    agent = site.add_host("", flags, application=None, program=program(tree, "gossip"))
+    _surround(agent, MEMBERS, {"role": "backend"})
+    peer = _Peer(agent)
+    peer.drain_broadcasts()
+    time.sleep(WARM_UP)
+    return agent, peer
 
 
 def _surround(member: Member, count: int, tags: Mapping[str, str]) -> None:
