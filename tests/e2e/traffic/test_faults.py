@@ -97,10 +97,10 @@ def test_database_outage_does_not_spread_a_bad_release(shop: Shop, release: str,
         outage = shop.roll_out_with_outage(load, release, seconds)
         assert len(shop.reached(release)) == MAX_UNAVAILABLE, shop.report(release)
         assert outage.exit_codes == [124] * HOSTS, shop.report(release)
-        good = {host.address for host in shop.site.hosts if host not in shop.reached(release)}
-        # During a long outage, each load balancer keeps the bad host as its last server.
+        # During a long outage, the bad host is a fallback. While it is only DOWN, its next check may pass.
+        expected = {host.name: "MAINT" if host in shop.reached(release) else "UP" for host in shop.site.hosts}
         eventually(
-            lambda: all(each.in_rotation() == good for each in shop.site.balancers),
+            lambda: all(each.servers() == expected for each in shop.site.balancers),
             TIMEOUT,
             lambda: shop.report(release),
         )
