@@ -18,7 +18,10 @@ async def test_a_request_is_aborted_only_if_its_server_is_drained(site, state, r
     gate, responses = Gate(), []
 
     async def request():
-        responses.append(await Client(site).get())
+        try:
+            responses.append(await Client(site).get())
+        except ConnectionError:  # HAProxy 2.6 sends an error page, and later versions close the connection
+            responses.append(None)
 
     async with (
         web_servers("hung", gate=gate) as ports,
