@@ -1,7 +1,7 @@
 """Compares the judge of traffic with plain HAProxy on simulated servers that can be overloaded.
 
-On a site near its capacity, any small change can alter the rest of the run. So a site that loses more than
-`MAX_LOSS` percentage points runs again with other requests. The exit code is 1 if it loses that on average.
+The exit code is 1 if a seed loses more than `MAX_LOSS` percentage points with the judge. Such a site runs
+again with other requests, because near its capacity any small change can alter the rest of a run.
 """
 
 import argparse
@@ -30,13 +30,11 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, help="the number of processes")
     options = parser.parse_args()
     seeds = range(options.first, options.first + options.seeds)
-    has_harmed = False
     with ProcessPoolExecutor(options.jobs) as pool:
         gains = dict(zip(seeds, pool.map(gain, map(generate, seeds)), strict=True))
         for seed, points in gains.items():
             if points < -MAX_LOSS:
                 again = list(pool.map(gain, with_other_requests(seed)))
-                has_harmed |= mean(again) < -MAX_LOSS
                 print(
                     f"seed {seed} loses {-points:.2f} points. Gain with other requests: "
                     f"mean {mean(again):+.2f}, from {min(again):+.2f} to {max(again):+.2f}",
@@ -50,7 +48,7 @@ def main() -> int:
     ):
         if values:
             print(f"{len(values)} {title}: median {median(values):+.2f}, mean {mean(values):+.2f}")
-    return int(has_harmed)
+    return int(gains[worst] < -MAX_LOSS)
 
 
 if __name__ == "__main__":
