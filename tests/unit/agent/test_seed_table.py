@@ -3,6 +3,8 @@
 from random import Random
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from gossip.agent.node.seed_table import (
     CHECK_INTERVAL,
@@ -28,6 +30,13 @@ def table():
     table.remember(["gossip"])
     table.resolved("gossip", FOUND)
     return table
+
+
+@given(st.integers(1, 16_000))
+def test_chance_of_a_check_falls_with_the_cluster_size(alive):
+    chance = CHECKS_PER_ROUND / alive
+    assert next_wait(alive, lambda: chance * (1 - 1e-6)) == (CHECK_INTERVAL, True)
+    assert not next_wait(alive, lambda: chance * (1 + 1e-6)).ends_in_check
 
 
 @pytest.mark.parametrize("alive", [0, 1, 3, 4, 32, 200])
