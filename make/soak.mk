@@ -18,7 +18,7 @@ soak-processes:
 soak-computing:
 	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
 
-LAST_RELEASE := db27e75
+LAST_RELEASE := 6cbb2d8
 
 build/released/dist:
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)

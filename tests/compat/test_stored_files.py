@@ -86,14 +86,15 @@ def test_a_tags_file_has_its_tags(version, more):
     assert config.tags == {"empty": "", "note": 'two words, "ünïcode"', "role": "web"} | more
 
 
-def test_the_agent_files_of_version_0_3_open(tmp_path):
-    saved = read_snapshot((FILES / "snapshot-db27e75").read_bytes(), rejoin=False).saved
+@pytest.mark.parametrize(("version", "clocks"), [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1))])
+def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):
+    saved = read_snapshot((FILES / f"snapshot-{version}").read_bytes(), rejoin=False).saved
     assert {peer.name for peer in saved.peers} == {"lb-1", *SERVERS}
     assert saved.failed == (KnownPeer("web-5", Address("10.0.0.5", 7946)),)
-    assert (saved.member_time, saved.event_time, saved.query_time) == (3, 1, 2)
-    config = load_config({"node_name": "a", "tags_file": str(FILES / "tags-db27e75.json")}, [], {})
+    assert (saved.member_time, saved.event_time, saved.query_time) == clocks
+    config = load_config({"node_name": "a", "tags_file": str(FILES / f"tags-{version}.json")}, [], {})
     assert config.tags == {"port": "8080", "role": "backend", "version": "3"}
-    holds = Path(shutil.copy(FILES / "holds-db27e75-release.json", tmp_path))
+    holds = Path(shutil.copy(FILES / f"holds-{version}-release.json", tmp_path))
     assert restore_tags(holds, {}) == {"rel.@role": "v1"}
 
 
@@ -189,6 +190,7 @@ def test_lines_preserved_by_take_over_are_kept(site):
     "432d58f",
     "2a400aa",
     "db27e75",
+    "6cbb2d8",
     "marked-81c6da5",
 )
 def test_the_worker_and_its_drained_servers_are_remembered(site):
@@ -203,7 +205,18 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     assert record.is_about(record.worker, site.read())
 
 
-@of("843f2da", "2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "marked-81c6da5")
+@of(
+    "843f2da",
+    "2c220ef",
+    "931629c",
+    "cc6e4a4",
+    "81c6da5",
+    "432d58f",
+    "2a400aa",
+    "db27e75",
+    "6cbb2d8",
+    "marked-81c6da5",
+)
 def test_haproxy_started_by_the_previous_run_is_found(site):
     record = ProcessRecord(site.directory / ".lb.haproxy")
     stored = json.loads(record.path.read_bytes())
@@ -216,14 +229,14 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
     assert record.find() == me
 
 
-@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "marked-81c6da5")
+@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "marked-81c6da5")
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
     assert list(read_peer_cache(path)) == json.loads(path.read_bytes())
     assert len(read_peer_cache(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
@@ -236,7 +249,7 @@ def test_a_freeze_still_applies(site):
     assert read_freeze(site).reason in ("a person froze it", "an operator froze it")
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -246,7 +259,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
 def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -260,7 +273,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize(
-    "version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75"]
+    "version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8"]
 )
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
