@@ -15,7 +15,7 @@ import pytest
 import trio
 from hypothesis import HealthCheck, settings
 
-from tests.support import abilities
+from tests.support import abilities, profile
 from tests.support.isolation import enter_private_network
 
 if TYPE_CHECKING:
@@ -49,6 +49,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--isolate"):
         enter_private_network()
     _restore_signals()
+    profile.install()
     for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_", "PYTHONUNBUFFERED"))]:
         del os.environ[name]  # the user's own settings would reach the programs under test
 

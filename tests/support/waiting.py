@@ -1,14 +1,18 @@
 """Wait for a condition instead of sleeping: `eventually` blocks, `eventually_async` runs under Trio.
 
+`Retry` repeats a block of assertions. Use it for everything that the awaited condition does not imply.
+
 A timeout only ends a test that is broken. Choose it generously, so that a busy machine does not reach it.
 """
 
 import inspect
 import socket
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 
+TIMEOUT = 60.0
+"""Seconds after which a wait fails."""
 MIN_INTERVAL = 0.05
 ASYNC_INTERVAL = 0.01
 
@@ -29,7 +33,7 @@ def accepts_connections(host: str, port: int) -> bool:
 
 def eventually(
     condition: Callable[[], object],
-    seconds: float = 60.0,
+    seconds: float = TIMEOUT,
     what: str | Callable[[], str] = "the condition",
     *,
     interval: float | None = None,
@@ -57,7 +61,7 @@ def eventually(
 
 
 async def eventually_async(
-    condition: Callable[[], object], seconds: float = 20.0, what: str = "the condition"
+    condition: Callable[[], object], seconds: float = TIMEOUT, what: str = "the condition"
 ) -> None:
     """Poll until `condition()` is true. The condition may be a plain function or an async function.
 
@@ -73,3 +77,50 @@ async def eventually_async(
                 return
             await trio.sleep(ASYNC_INTERVAL)
     raise trio.TooSlowError(f"timed out after {seconds:g} s: {what}")
+
+
+class Retry:
+    """Repeats a block until all its assertions hold in one attempt. Under Trio, use `async for`.
+
+        for attempt in Retry():
+            with attempt:
+                status = balancer.status()
+                assert "web-2" in status
+
+    A missing key or index also fails an attempt. After `seconds`, the last attempt's error is raised.
+    """
+
+    def __init__(self, seconds: float = TIMEOUT) -> None:
+        self._seconds = seconds
+        self._deadline = time.monotonic() + seconds
+        self._has_passed = False
+        self._delay = 0.0
+
+    def __iter__(self) -> Iterator[AbstractContextManager[None]]:
+        while not self._has_passed:
+            time.sleep(self._delay)
+            yield self._attempt()
+
+    def __aiter__(self) -> "Retry":
+        return self
+
+    async def __anext__(self) -> AbstractContextManager[None]:
+        import trio
+
+        if self._has_passed:
+            raise StopAsyncIteration
+        await trio.sleep(self._delay)
+        return self._attempt()
+
+    @contextmanager
+    def _attempt(self) -> Iterator[None]:
+        start = time.monotonic()
+        try:
+            yield
+        except (AssertionError, LookupError, NotReadyError) as error:
+            if start >= self._deadline:
+                error.add_note(f"retried for {self._seconds:g} s")
+                raise
+            self._delay = max(MIN_INTERVAL, time.monotonic() - start)
+        else:
+            self._has_passed = True

@@ -7,11 +7,18 @@ from pytest_trio.enable_trio_mode import pytest_collection_modifyitems, pytest_f
 
 from gossip.agent.node import streams
 from gossip.agent.node.transport import Transport
+from tests.support import profile
 
 __all__ = ["pytest_collection_modifyitems", "pytest_fixture_setup"]
 
 HERE = "127.1."
 """How the addresses of the agents in this folder begin."""
+
+
+@pytest.fixture
+def short_stream_timeout(monkeypatch):
+    """Let streams time out quickly, for a test in which no stream has to succeed."""
+    monkeypatch.setattr(profile, "STREAM_TIMEOUT", 0.3)
 
 
 @pytest.fixture

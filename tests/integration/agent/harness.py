@@ -5,43 +5,37 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from unittest.mock import patch
 
 import msgpack
 import trio
-from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent, run
-from gossip.swim.config import SwimConfig
 from gossip.wire.address import Address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Dead
+from tests.support import profile, waiting
 
-PATIENCE = 20.0
-"""Bound on every wait for a condition; none of them takes a tenth of it."""
+PATIENCE = waiting.TIMEOUT
 
 
 @asynccontextmanager
 async def running(name: str, host: str, **settings: object) -> AsyncIterator[Agent]:
     """Run an agent called `name` on `host` for as long as the context lasts.
 
-    Unless `detects_failures` is true, the agent's failure detector and streams outwait a busy machine.
+    The agent declares no member failed unless `detects_failures` is true.
     """
-    swim = SwimConfig.local()
-    if not settings.pop("detects_failures", False):
-        swim = replace(
-            swim, verifiers=0, suspicion_mult=int(PATIENCE), stream_timeout=SwimConfig.lan().stream_timeout
-        )
+    detects_failures = settings.pop("detects_failures", False)
     observers = settings.pop("observers", ())
     panels = settings.pop("panels", ())
-    config = AgentConfig(
-        **{"node_name": name, "bind": f"{host}:0", "profile": "local", "rpc_addr": f"{host}:0"} | settings
-    )
-    start = partial(run, config, observers=observers, panels=panels, handle_signals=False)
+    defaults = {"node_name": name, "bind": f"{host}:0", "rpc_addr": f"{host}:0"}
+    config = AgentConfig(**profile.SETTINGS | defaults | settings)
     async with trio.open_nursery() as nursery:
-        with patch.object(SwimConfig, "local", lambda: swim):
-            agent = await nursery.start(lambda task_status: start(task_status=task_status))
+        agent = await nursery.start(
+            partial(run, config, observers=observers, panels=panels, handle_signals=False)
+        )
+        if detects_failures:
+            profile.detect_failures(agent)
         with trio.fail_after(PATIENCE):
             await agent.ready.wait()
         try:
@@ -62,11 +56,7 @@ def statuses(agent: Agent) -> dict[str, str]:
 
 async def eventually(condition: Callable[[], bool], what: str) -> None:
     """Wait until `condition` holds."""
-    with trio.move_on_after(PATIENCE):
-        while not condition():  # noqa: ASYNC110 - whatever changes it, changes it somewhere else
-            await trio.sleep(0.01)
-        return
-    raise AssertionError(f"waited {PATIENCE} s for {what}")
+    await waiting.eventually_async(condition, what=what)
 
 
 async def join(agent: Agent, *others: Agent) -> None:

@@ -207,8 +207,9 @@ async def test_addresses_per_join_are_limited(monkeypatch, extra):
     assert len(result.errors) == 3 + extra
 
 
+@pytest.mark.usefixtures("short_stream_timeout")
 async def test_a_seed_that_never_answers_times_out():
-    async with running("a", "127.1.10.23", detects_failures=True) as a:
+    async with running("a", "127.1.10.23") as a:
         with socket.socket() as silent:
             silent.bind(("127.1.10.24", 0))
             silent.listen()
@@ -322,9 +323,10 @@ async def test_node_can_distinguish_a_refused_stream_from_a_slow_agent(monkeypat
     assert sorted(told, key=lambda each: each[0]) == [(1, "up"), (2, True), (3, False)]
 
 
+@pytest.mark.usefixtures("short_stream_timeout")
 async def test_streams_that_the_node_opens_are_bounded(monkeypatch):
     monkeypatch.setattr(outbound_streams, "MAX_OUTGOING_STREAMS", 1)
-    async with running("a", "127.1.10.35", detects_failures=True) as a:
+    async with running("a", "127.1.10.35") as a:
         with socket.socket() as silent:
             silent.bind(("127.1.10.36", 0))
             silent.listen()

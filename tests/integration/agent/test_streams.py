@@ -134,8 +134,9 @@ async def test_oversized_state_is_not_sent_and_does_not_crash(monkeypatch, caplo
         assert "Failed to join" in (await b.driver.join([str(where(a))])).errors[0]
 
 
+@pytest.mark.usefixtures("short_stream_timeout")
 async def test_stream_has_an_overall_deadline():
-    async with running("a", "127.1.11.12", detects_failures=True) as a, await connect(where(a)) as stream:
+    async with running("a", "127.1.11.12") as a, await connect(where(a)) as stream:
         with trio.fail_after(PATIENCE):
             assert await stream.receive_some(1) == b""
 

@@ -15,6 +15,7 @@ from lb.daemon.daemon import Daemon
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
+from tests.support import profile
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -24,9 +25,9 @@ def agent_config(name: str, tags: Mapping[str, str] | None = None, join: str = "
         node_name=name,
         bind=f"{HOST}:0",
         rpc_addr="",
-        profile="local",
         tags=dict(tags or {}),
-        start_join=(join,) if join else (),
+        retry_join=(join,) if join else (),
+        **profile.SETTINGS,
     )
 
 
@@ -41,8 +42,8 @@ def lb_config(site: HAProxySite, **more: object) -> LbConfig:
         "stop_haproxy_on_exit": True,
         "min_reload_interval": 0.1,
         "validate_timeout": 60,
-        "reload_timeout": 20,
-        "runtime_timeout": 5,
+        "reload_timeout": 60,
+        "runtime_timeout": 30,
     }
     return load_lb_config(flags | more, None, {})
 
@@ -54,7 +55,7 @@ class Balanced:
         self.site = site
         self.agent: Agent
         self.balancer: Daemon
-        self.haproxy = HAProxy(site.sockets, runtime_timeout=5)
+        self.haproxy = HAProxy(site.sockets, runtime_timeout=30)
         self._nursery = nursery
         self._peers: dict[str, trio.CancelScope] = {}
 
@@ -67,7 +68,8 @@ class Balanced:
         return await self.join(name, role="backend", port=str(port))
 
     def crash(self, name: str) -> None:
-        """End a peer without a word."""
+        """End a peer without a leave. From now on, the load balancer's agent detects failures."""
+        profile.detect_failures(self.agent)
         self._peers[name].cancel()
 
     def servers(self) -> list[str]:
@@ -75,12 +77,12 @@ class Balanced:
 
     async def runs(self, *names: str) -> None:
         """Wait until file and worker have exactly these servers."""
-        await eventually_async(lambda: self.servers() == sorted(names), 30)
+        await eventually_async(lambda: self.servers() == sorted(names))
 
         async def is_running() -> bool:
             return await self.haproxy.describe_mismatch(parse_config(self.site.config.read_bytes())) == ""
 
-        await eventually_async(is_running, 30)
+        await eventually_async(is_running)
 
     async def _run_peer(self, name: str, config: AgentConfig, task_status) -> None:
         with trio.CancelScope() as self._peers[name]:
