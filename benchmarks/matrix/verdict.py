@@ -1,0 +1,35 @@
+"""Decides whether our site is worse off in a cell than the site behind plain HAProxy."""
+
+from fractions import Fraction
+
+from benchmarks.matrix.results import Contender, Losses, Result
+
+SHORT_FAULT = 8
+"""If plain HAProxy loses nothing in a fault of up to this many seconds, we must lose nothing."""
+MARGIN = 2
+"""In every other cell, we may lose this many percentage points more than plain HAProxy."""
+REPEATS = 5
+"""A doubtful cell gets this many further runs, and is judged on the sum of all its runs."""
+
+
+def is_missed(result: Result) -> bool:
+    """Return whether we lose too much. A cell without both contenders is not judged."""
+    ours, plain = result.losses(Contender.OURS), result.losses(Contender.PLAIN)
+    if ours is None or plain is None:
+        return False
+    if result.cell.seconds <= SHORT_FAULT and plain.lost == 0:
+        return ours.lost > 0
+    return _excess(ours, plain) > MARGIN
+
+
+def is_doubtful(result: Result) -> bool:
+    """Return whether the cell is missed, or has used more than half of the margin."""
+    ours, plain = result.losses(Contender.OURS), result.losses(Contender.PLAIN)
+    if ours is None or plain is None:
+        return False
+    return is_missed(result) or _excess(ours, plain) > MARGIN / 2
+
+
+def _excess(ours: Losses, plain: Losses) -> Fraction:
+    """Return the percentage points that we lose in addition. A float could misjudge the exact margin."""
+    return 100 * (Fraction(ours.lost, ours.sent) - Fraction(plain.lost, plain.sent))
