@@ -49,7 +49,8 @@ class Clients:
         """Start each request at its time, and wait until all have ended."""
         async with asyncio.TaskGroup() as tasks:
             for request in requests:
-                await asyncio.sleep(request.at - self._now())
+                if request.at > self._now():  # the requests of a burst start together
+                    await asyncio.sleep(request.at - self._now())
                 self.lag = max(self.lag, self._now() - request.at)
                 tasks.create_task(self._record(request))
 

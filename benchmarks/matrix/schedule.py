@@ -15,10 +15,10 @@ WARM_UP = 2.0
 """The fault starts between one and two times this late, so that it hits any phase of the health checks."""
 RECOVERY = 8.0
 """Requests go on for this long after the fault."""
-PAGE_SECONDS, SLOW_POST_SECONDS = 0.2, 3.0
+PAGE_SECONDS, BURST_PAGE_SECONDS, SLOW_POST_SECONDS = 0.2, 0.05, 3.0
 SLOW_POST_SHARE = 0.15
 SESSIONS, WEBSOCKETS, DOWNLOADS = 6, 6, 3
-BURST_SIZE, BURST_INTERVAL = 20, 4
+BURST_SIZE, BURST_INTERVAL = 30, 4
 """Each host that a burst hits gets this many requests at once, at this interval."""
 
 
@@ -53,11 +53,14 @@ class Schedule(NamedTuple):
     fault_end: float
     requests: list[Request]
 
-    @property
-    def bursts(self) -> list[float]:
-        """The times of the bursts, if the fault consists of bursts."""
-        seconds = round(self.fault_end - self.fault_start)
-        return [self.fault_start + offset for offset in range(0, seconds, BURST_INTERVAL)]
+    def bursts(self, hosts: int) -> list[Request]:
+        """Return the requests of the bursts that hit this many hosts during the fault."""
+        offsets = range(0, round(self.fault_end - self.fault_start), BURST_INTERVAL)
+        return [
+            Request(self.fault_start + offset, Client.GET, BURST_PAGE_SECONDS, number)
+            for offset in offsets
+            for number in range(hosts * BURST_SIZE)
+        ]
 
 
 def plan(cell: Cell, run: int) -> Schedule:
@@ -68,8 +71,7 @@ def plan(cell: Cell, run: int) -> Schedule:
     end = schedule.fault_end + RECOVERY
     requests = [*_long_connections(end), *_arrivals(dice, end)]
     if (cell.fault, cell.scope) == (Fault.BURST, Scope.ALL):
-        for at in schedule.bursts:
-            requests += [Request(at, Client.GET, 0.0, number) for number in range(HOSTS * BURST_SIZE)]
+        requests += schedule.bursts(HOSTS)
     return schedule._replace(requests=sorted(requests))
 
 

@@ -98,7 +98,12 @@ class Host:
 
     def _serve(self, backend: str, application: str, options: list[str]) -> int:
         command = ["gunicorn", "--bind", f"{self.address}:{PORTS[backend]}", "--timeout", "0", *options]
-        command += ["--no-control-socket", f"benchmarks.matrix.app:{application}"]
+        command += [
+            "--no-control-socket",
+            "--chdir",
+            str(self.folder),
+            f"benchmarks.matrix.app:{application}",
+        ]
         return self._start(command, f"{backend}.log")
 
     def _start(self, command: list[str], log: str) -> int:

@@ -14,7 +14,7 @@ from benchmarks.matrix.cells import Cell, Fault, Scope
 from benchmarks.matrix.clients import Clients
 from benchmarks.matrix.faults import inject
 from benchmarks.matrix.results import Outcome
-from benchmarks.matrix.schedule import BURST_SIZE, Client, Request, Schedule, plan
+from benchmarks.matrix.schedule import Schedule, plan
 from benchmarks.matrix.site import HTTP_PORT, PORTS, Site, SiteConfig, ask_haproxy
 
 
@@ -24,10 +24,7 @@ async def measure(site: Site, cell: Cell, schedule: Schedule, began: float) -> C
     work = [clients.run(schedule.requests), asyncio.to_thread(_cause_fault, site, cell, schedule, began)]
     if (cell.fault, cell.scope) == (Fault.BURST, Scope.ONE):
         # HAProxy would spread a burst over all hosts, so this burst bypasses HAProxy and is not counted.
-        burst = [
-            Request(at, Client.GET, 0.0, number) for at in schedule.bursts for number in range(BURST_SIZE)
-        ]
-        work.append(Clients(site.hosts[0].address, PORTS["web"], began).run(burst))
+        work.append(Clients(site.hosts[0].address, PORTS["web"], began).run(schedule.bursts(1)))
     await asyncio.gather(*work)
     return clients
 

@@ -5,9 +5,10 @@ from fractions import Fraction
 from benchmarks.matrix.results import Contender, Losses, Result
 
 SHORT_FAULT = 8
-"""If plain HAProxy loses nothing in a fault of up to this many seconds, we must lose nothing."""
+"""In a fault of up to this many seconds, a kind of client that loses nothing behind plain HAProxy must lose
+nothing behind us. In the total, the few WebSockets and downloads would hardly show."""
 MARGIN = 2
-"""In every other cell, we may lose this many percentage points more than plain HAProxy."""
+"""Of all requests, we may lose this many percentage points more than plain HAProxy."""
 REPEATS = 5
 """A doubtful cell gets this many further runs, and is judged on the sum of all its runs."""
 
@@ -17,8 +18,9 @@ def is_missed(result: Result) -> bool:
     ours, plain = result.losses(Contender.OURS), result.losses(Contender.PLAIN)
     if ours is None or plain is None:
         return False
-    if result.cell.seconds <= SHORT_FAULT and plain.lost == 0:
-        return ours.lost > 0
+    harmed_only_by_us = result.reasons(Contender.OURS).keys() - result.reasons(Contender.PLAIN).keys()
+    if result.cell.seconds <= SHORT_FAULT and harmed_only_by_us:
+        return True
     return _excess(ours, plain) > MARGIN
 
 
