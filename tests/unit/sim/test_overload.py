@@ -6,9 +6,10 @@ from gossip.serf.config import SerfConfig
 from gossip.serf.effects import MemberSuspected
 from gossip.serf.members import MemberStatus
 from gossip.sim.cpu import Machine
+from gossip.sim.host import PauseMode
 from gossip.swim import awareness
 from gossip.swim.config import SwimConfig
-from tests.unit.sim.harness import Cluster, Watcher, advance, until
+from tests.unit.sim.harness import Cluster, Watcher, advance, agree, cluster_of, until
 
 LAN = SerfConfig(swim=SwimConfig.lan())
 SLOW = Machine(cores=1, wake=0.02, datagram=0.002, sent=0.002)
@@ -71,6 +72,21 @@ def test_crash_is_detected_under_cpu_contention():
     advance(cluster, 10)
     cluster.crash(cluster.hosts["n7"])
     until(cluster, lambda: cluster.hosts["n1"].node.member("n7").status is MemberStatus.FAILED, within=120)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("pauses", [[2], [15], [600], [15, 15, 15]])
+def test_crash_soon_after_a_pause_of_all_members_is_detected_in_the_usual_time(pauses, seed):
+    cluster = cluster_of(5, LAN, seed=seed)
+    for seconds in pauses:
+        for host in cluster.up():
+            cluster.stall(host, PauseMode.ALL)
+        advance(cluster, seconds)
+        for host in cluster.up():
+            cluster.resume(host)
+        advance(cluster, 3)
+    cluster.crash(cluster.hosts["n1"], machine=True)
+    until(cluster, lambda: agree(cluster, MemberStatus.FAILED, "n1"), within=10)
 
 
 @pytest.mark.parametrize("seconds", [0.0, 0.01])

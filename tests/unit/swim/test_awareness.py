@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossip.swim.awareness import (
     LAG_HALF_LIFE,
     LAG_MULTIPLIER,
-    MAX_LAG,
+    MAX_LAG_STEP,
     NEGLIGIBLE_LAG,
     REFUTATION_COST_INTERVAL,
     LocalHealth,
@@ -113,23 +113,30 @@ def test_timers_that_fire_on_time_cause_no_lag():
 
 def test_lag_halves_with_each_half_life_and_then_drops_to_zero():
     health = LocalHealth(8, 1.0)
-    health.woke(2.0, 10.0)
-    assert health.lag(10.0) == 2.0
-    assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(1.0)
-    assert health.lag_allowance(10.0) == 2.0 * LAG_MULTIPLIER
+    health.woke(0.4, 10.0)
+    assert health.lag(10.0) == 0.4
+    assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(0.2)
+    assert health.lag_allowance(10.0) == 0.4 * LAG_MULTIPLIER
     assert health.lag(10.0 + 10 * LAG_HALF_LIFE) == 0.0
 
 
 def test_the_largest_recent_lag_is_used():
     health = LocalHealth(8, 1.0)
-    health.woke(2.0, 10.0)
+    health.woke(0.4, 10.0)
     health.woke(0.0, 10.0 + LAG_HALF_LIFE)
-    assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(1.0)
-    health.woke(1.5, 10.0 + LAG_HALF_LIFE)
-    assert health.lag(10.0 + LAG_HALF_LIFE) == 1.5
+    assert health.lag(10.0 + LAG_HALF_LIFE) == pytest.approx(0.2)
+    health.woke(0.3, 10.0 + LAG_HALF_LIFE)
+    assert health.lag(10.0 + LAG_HALF_LIFE) == 0.3
 
 
-def test_a_clock_jump_of_hours_is_capped_at_the_maximum_lag():
+def test_a_pause_of_hours_adds_only_one_step_to_the_lag():
     health = LocalHealth(8, 1.0)
     health.woke(7200.0, 10_000.0)
-    assert health.lag(10_000.0) == MAX_LAG
+    assert health.lag(10_000.0) == MAX_LAG_STEP
+
+
+def test_lag_rises_further_while_every_wake_up_is_late():
+    health = LocalHealth(8, 1.0)
+    for number in range(1, 11):
+        health.woke(1.5, 1.5 * number)
+    assert health.lag(15.0) == 1.5
