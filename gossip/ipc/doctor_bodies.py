@@ -27,6 +27,7 @@ class Diagnosis(Body):
     """The response to ``doctor``: the findings, and that `examined` out of `peers` live peers were tested.
 
     `holds` lists the holds of all members. `now` is the agent's time, in milliseconds since the Unix epoch.
+    `notices` are findings that a working cluster can have, so they do not make ``gossip doctor`` fail.
     """
 
     observer: Annotated[str, IpcField("Observer", TEXT)] = ""
@@ -35,3 +36,4 @@ class Diagnosis(Body):
     findings: Annotated[tuple[DoctorFinding, ...], IpcField("Findings", listed(DoctorFinding))] = ()
     holds: Annotated[tuple[HoldOverview, ...], IpcField("Holds", listed(HoldOverview))] = ()
     now: Annotated[int, IpcField("Now", U64)] = 0
+    notices: Annotated[tuple[DoctorFinding, ...], IpcField("Notices", listed(DoctorFinding))] = ()

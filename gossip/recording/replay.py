@@ -29,7 +29,7 @@ from gossip.wire.messages import PushPull
 ARGUMENTS: dict[str, Any] = {
     **dict.fromkeys(("initiated", "replay", "coalesce", "prune", "met_others", "refused"), bool),
     **dict.fromkeys(("seq", "attempt", "max_attempts"), int),
-    **dict.fromkeys(("now", "interval"), float),
+    **dict.fromkeys(("now", "interval", "extra_wait"), float),
     **dict.fromkeys(("name", "reason", "peer", "error"), str),
     **dict.fromkeys(("payload", "addr"), bytes),
     **dict.fromkeys(("names", "seeds", "errors"), tuple[str, ...]),

@@ -443,13 +443,13 @@ class SerfNode:
         """
         return self._swim.check_member(name, now)
 
-    def check_paths(self, name: str, now: float) -> bool:
-        """Ping a member over both UDP and TCP. `PathsChecked` is emitted within one probe interval.
+    def check_paths(self, name: str, now: float, extra_wait: float = 0.0) -> bool:
+        """Ping a member over UDP and TCP. `PathsChecked` follows within a probe interval plus `extra_wait`.
 
         Returns False and emits nothing if the member is unknown or is already being checked, or if the limit
         on checks has been reached.
         """
-        return self._swim.check_paths(name, now)
+        return self._swim.check_paths(name, now, extra_wait)
 
     def push_pull_now(self, names: Sequence[str]) -> None:
         """Ask the driver to do a push/pull with each member in `names`. Unknown names are ignored."""

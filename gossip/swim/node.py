@@ -318,13 +318,13 @@ class SwimNode:
         self._after_input(now)
         return is_checked
 
-    def check_paths(self, name: str, now: float) -> bool:
+    def check_paths(self, name: str, now: float, extra_wait: float = 0.0) -> bool:
         """Test the network paths to the member `name`. The result is emitted as `PathsChecked`.
 
         Return False if the member is unknown or is already being tested, or if too many tests are running.
         """
         member = self.table.by_name.get(name)
-        return member is not None and self._path_checks.begin(member, now)
+        return member is not None and self._path_checks.begin(member, now, extra_wait)
 
     def ping_failed(self, failed: Mapping[str, Address]) -> None:
         """Ping the `failed` members, and take back those that respond. This needs `config.return_pings`."""

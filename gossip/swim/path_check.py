@@ -66,8 +66,8 @@ class PathChecks:
         self._emit = emit
         self._checks: dict[str, PathCheck] = {}
 
-    def begin(self, member: Member, now: float) -> bool:
-        """Send the three pings to `member`. `PathsChecked` is emitted within one probe interval.
+    def begin(self, member: Member, now: float, extra_wait: float) -> bool:
+        """Send the three pings to `member`. `PathsChecked` follows within a probe interval plus `extra_wait`.
 
         Return False if the member is already being checked, or if too many checks are in progress.
 
@@ -79,7 +79,7 @@ class PathChecks:
             return False
         small, full, stream = (self._pings.new(name) for _ in range(3))
         length = self._config.packet_budget - self._config.packet_overhead
-        deadline = now + self._config.probe_interval
+        deadline = now + self._config.probe_interval + extra_wait
         self._checks[name] = PathCheck((small.seq, full.seq, stream.seq))
         self._piggyback.send_alone(member.address, encode(small))
         self._piggyback.send_alone(member.address, padded_ping(full, length, self._runtime.rng.randbytes))

@@ -19,6 +19,7 @@ AREAS = {
     "tests/unit/serf": ["gossip/serf/*"],
     "tests/unit/agent": [
         "gossip/agent/config/image_defaults.py",
+        "gossip/agent/diagnosis/flapping.py",
         "gossip/agent/diagnosis/network_faults.py",
         "gossip/agent/node/advertise.py",
         "gossip/agent/node/seed_table.py",

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from math import inf
 from random import sample
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -37,8 +38,27 @@ MAX_PEERS = MAX_PATH_CHECKS
 """Maximum number of peers to check. In a larger cluster, the peers are a random sample."""
 ROUNDS = 3
 """Maximum number of attempts per peer, so that one or two lost packets do not cause a finding."""
+LATE_REPLY_WAIT = 4.0
+"""Additional seconds that the last round waits, to tell a late reply from a lost packet."""
 ROUND_GRACE_PERIOD = 1.0
 """Seconds that a round of checks may take in addition to the node's own timeout for them."""
+
+
+class _Attempt(NamedTuple):
+    """One path check of a peer, and the seconds that it took."""
+
+    replies: PathsChecked
+    seconds: float
+
+
+def _reply_counts(attempts: Sequence[_Attempt]) -> tuple[int, int, int]:
+    """Return the numbers of replies to small, full-size and TCP pings."""
+    replies = [attempt.replies for attempt in attempts]
+    return (
+        sum(each.small for each in replies),
+        sum(each.full for each in replies),
+        sum(each.stream for each in replies),
+    )
 
 
 class Doctor:
@@ -64,44 +84,46 @@ class Doctor:
             ]
             peers = alive if len(alive) <= MAX_PEERS else sample(alive, MAX_PEERS)
             acked: set[str] = set()
-            # Counts: attempts, then replies to small, full-size and TCP pings.
-            results = {member.name: [0, 0, 0, 0] for member in peers}
+            began = self._driver.now()
+            results: dict[str, list[_Attempt]] = {member.name: [] for member in peers}
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._ask_for_acks, {member.name for member in peers}, acked)
                 nursery.start_soon(self._check_paths, results)
                 seed_faults = await self._network.probe_seeds()
             # The other peers disappeared before they could be checked.
-            tried = [member for member in peers if results[member.name][0]]
-            reports = [self._report(member, results[member.name], acked) for member in tried]
+            tried = [member for member in peers if results[member.name]]
+            reports = [self._report(member, results[member.name], acked, began) for member in tried]
             holds = hold_rows(node.members())
             findings = (
                 *diagnose(self._observations(reports, len(alive))),
                 *seed_faults,
                 *failed_deploys(holds),
             )
-            return Diagnosis(node.name, len(tried), len(alive), findings, holds, duration(time.time()))
+            notices = tuple(self._network.flapping())
+            return Diagnosis(
+                node.name, len(tried), len(alive), findings, holds, duration(time.time()), notices
+            )
 
-    async def _check_paths(self, results: dict[str, list[int]]) -> None:
+    async def _check_paths(self, results: dict[str, list[_Attempt]]) -> None:
         """Ping all peers for up to `ROUNDS` rounds, until each has replied to every kind of ping."""
-        for _ in range(ROUNDS):
-            wanted = {name for name, counts in results.items() if 0 in counts}
+        for number in range(1, ROUNDS + 1):
+            wanted = {name for name, attempts in results.items() if 0 in _reply_counts(attempts)}
             if not wanted:
                 return
-            for found in await self._round(wanted):
-                counts = results[found.node]
-                answers = (True, found.small, found.full, found.stream)
-                results[found.node] = [count + hit for count, hit in zip(counts, answers, strict=True)]
+            for attempt in await self._round(wanted, LATE_REPLY_WAIT if number == ROUNDS else 0.0):
+                results[attempt.replies.node].append(attempt)
 
-    async def _round(self, names: set[str]) -> list[PathsChecked]:
-        found: list[PathsChecked] = []
+    async def _round(self, names: set[str], extra_wait: float) -> list[_Attempt]:
+        found: list[_Attempt] = []
+        began = self._driver.now()
         waiting = set(names)
         done = trio.Event()
 
-        def listen(effects: Sequence[Effect], _now: float) -> None:
+        def listen(effects: Sequence[Effect], now: float) -> None:
             for effect in effects:
                 if isinstance(effect, PathsChecked) and effect.node in waiting:
                     waiting.discard(effect.node)
-                    found.append(effect)
+                    found.append(_Attempt(effect, now - began))
             if not waiting:
                 done.set()
 
@@ -109,17 +131,18 @@ class Doctor:
         observers.append(listen)
         try:
             for name in names:
-                if not self._start_path_check(name):
+                if not self._start_path_check(name, extra_wait):
                     waiting.discard(name)
-            with trio.move_on_after(self._driver.node.config.swim.probe_interval + ROUND_GRACE_PERIOD):
+            timeout = self._driver.node.config.swim.probe_interval + extra_wait
+            with trio.move_on_after(timeout + ROUND_GRACE_PERIOD):
                 if waiting:
                     await done.wait()
         finally:
             observers.remove(listen)
         return found
 
-    def _start_path_check(self, name: str) -> bool:
-        return self._driver.apply(lambda node, now: node.check_paths(name, now))
+    def _start_path_check(self, name: str, extra_wait: float) -> bool:
+        return self._driver.apply(lambda node, now: node.check_paths(name, now, extra_wait))
 
     async def _ask_for_acks(self, names: set[str], acked: set[str]) -> None:
         """Send a query and add each member that acks it to `acked`.
@@ -144,15 +167,19 @@ class Doctor:
         finally:
             self._queries.forget(token)
 
-    def _report(self, member: SerfMember, counts: Sequence[int], acked: set[str]) -> PeerReport:
+    def _report(
+        self, member: SerfMember, attempts: Sequence[_Attempt], acked: set[str], began: float
+    ) -> PeerReport:
         symptoms, now = self._driver.symptoms, self._driver.now()
         heard = symptoms.datagrams.get(member.address)
         elsewhere = symptoms.elsewhere.get(member.name)
-        tries, small, full, stream = counts
+        small, full, stream = _reply_counts(attempts)
+        last = attempts[-1]
+        is_complete = 0 not in _reply_counts([last])
         return PeerReport(
             name=member.name,
             address=member.address,
-            tries=tries,
+            tries=len(attempts),
             small=small,
             full=full,
             stream=stream,
@@ -160,6 +187,8 @@ class Doctor:
             heard=None if heard is None else now - heard,
             elsewhere=elsewhere[0] if elsewhere else None,
             refusal=self._driver.destinations.refusal(member.address),
+            reply_time=last.seconds if is_complete else None,
+            accepts_connections=symptoms.accepted.get(member.name, -inf) >= began,
         )
 
     def _observations(self, reports: Sequence[PeerReport], alive: int) -> Observations:

@@ -57,6 +57,10 @@ class PeerReport(Struct, frozen=True):
     """The source address of the peer's pings, if it differs from the advertised address."""
     refusal: str = ""
     """The reason why this agent does not send packets to the peer's address, or "" if it does."""
+    reply_time: float | None = None
+    """Seconds until the last attempt had all three replies, or None if a reply is missing."""
+    accepts_connections: bool = False
+    """Whether the peer's host accepted a TCP connection. The kernel does that even for a hung process."""
 
 
 class Observations(Struct, frozen=True):
@@ -120,11 +124,15 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[DoctorFinding]:
     if peer.refusal:
         yield _address_of_peer(peer, f"it advertises {peer.address}: {peer.refusal}")
         return
+    if peer.reply_time is not None and peer.reply_time > seen.probe_interval:
+        evidence = f"it replies over UDP and TCP, but only after {peer.reply_time:.1f} s"
+        yield _slow(peer, f"{evidence}; probes wait {seen.probe_interval:g} s")
+        return
     if peer.small:
         if not peer.full:
             yield _mtu(seen, peer)
         if not peer.stream:
-            yield _tcp_out(seen, peer)
+            yield _no_reply_on_connection(peer) if peer.accepts_connections else _tcp_out(seen, peer)
         return
     if peer.elsewhere is not None:
         yield _address_of_peer(
@@ -134,6 +142,8 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[DoctorFinding]:
         )
     elif peer.stream:
         yield _udp(seen, peer)
+    elif peer.accepts_connections:
+        yield _no_reply_on_connection(peer)
     else:
         yield DoctorFinding(
             ERROR,
@@ -145,6 +155,22 @@ def _paths(seen: Observations, peer: PeerReport) -> Iterator[DoctorFinding]:
             f"if it is down, it will soon be marked as failed (gossip explain {peer.name}); otherwise check "
             f"routes, firewalls and --advertise of {peer.name}",
         )
+
+
+def _slow(peer: PeerReport, evidence: str) -> DoctorFinding:
+    remedy = (
+        f"give the agent on {peer.name} CPU time and memory, or resume it if it is suspended; "
+        "if the network is slow, use --profile wan on all members"
+    )
+    return DoctorFinding(WARNING, "slow", peer.name, "", evidence, remedy)
+
+
+def _no_reply_on_connection(peer: PeerReport) -> DoctorFinding:
+    return _slow(
+        peer,
+        f"{peer.address} accepts TCP connections, but answered 0 of {peer.tries} pings over TCP in time; "
+        f"UDP: {peer.small} of {peer.tries}",
+    )
 
 
 def _udp(seen: Observations, peer: PeerReport) -> DoctorFinding:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import trio
 
+from gossip.agent.diagnosis.flapping import count_outages, flapping_members
 from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.diagnosis.network_faults import Link, link_fault, silent_seed, unresolved_seed
 from gossip.agent.node.advertise import is_ipv6
@@ -42,7 +43,7 @@ class NetworkCheck:
             for seed in self._seeds:
                 findings += self._seed_faults(seed, table.addresses(seed), table.silent(seed, now))
         first: dict[str, DoctorFinding] = {}
-        for finding in findings:
+        for finding in (*findings, *self.flapping()):
             first.setdefault(finding.check, finding)
         return list(first.values())
 
@@ -59,6 +60,15 @@ class NetworkCheck:
             if link is not None and (finding := link_fault(link)) is not None:
                 findings.append(finding)
         return findings
+
+    def flapping(self) -> list[DoctorFinding]:
+        """Return a finding if members keep failing and returning."""
+        outages = {}
+        for name, case in self._history:
+            member = self._node.member(name)
+            if member is not None and member.status is not MemberStatus.LEFT:
+                outages[name] = count_outages(case.entries, self._driver.now())
+        return flapping_members(self._node.name, outages, self._node.count_alive() - 1)
 
     async def probe_seeds(self) -> list[DoctorFinding]:
         """Resolve the seeds now, and connect to their addresses that are not in the cluster."""

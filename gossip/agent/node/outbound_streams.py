@@ -16,6 +16,7 @@ from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.local_state import OwnState
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
+from gossip.swim.probe import Probe
 from gossip.wire.address import Address
 from gossip.wire.messages import Ack, PushPull
 
@@ -115,12 +116,14 @@ class OutgoingStreams:
 
     async def _ping(self, effect: OpenStreamPing) -> None:
         """Carry out `OpenStreamPing`. A timeout is not reported, because the node has its own deadline."""
+        probe = self._host.node.swim.detector.find_probe(effect.seq)  # None for a ping of `gossip doctor`
         try:
             with trio.move_on_at(effect.deadline):
                 reply = await self._streams.exchange(effect.to, effect.ping, partial(self._accepted, effect))
                 if isinstance(reply, Ack) and reply.seq == effect.seq:
                     self._host.apply(lambda node, now: node.stream_ping_answered(effect.seq, now))
-                    self._start(partial(self._warn_unless_udp_acks, effect))
+                    if probe is not None:
+                        self._start(partial(self._warn_unless_udp_acks, effect, probe))
         except (OSError, RemoteProtocolError, trio.TooSlowError) as error:
             reason = dial_error(error, effect.to)
             refused = isinstance(error, OSError) and error.errno in NO_LISTENER_ERRNOS
@@ -129,18 +132,18 @@ class OutgoingStreams:
         finally:
             self.count -= 1
 
-    async def _warn_unless_udp_acks(self, ping: OpenStreamPing) -> None:
-        """Warn if the probe of `ping`, which was acked over TCP, has no UDP ack at its deadline."""
-        probe = self._host.node.swim.detector.find_probe(ping.seq)
-        if probe is None:  # the probe has ended, or the ping belongs to `gossip doctor`
-            return
+    async def _warn_unless_udp_acks(self, ping: OpenStreamPing, probe: Probe) -> None:
+        """Warn if `probe`, whose `ping` was acked over TCP, has no UDP ack at its deadline."""
         await trio.sleep_until(probe.deadline)
         member = self._host.node.member(ping.node)
-        if member is not None and not probe.is_acked:
+        if probe.is_acked:  # the member is slow, but UDP gets through
+            self._host.symptoms.tcp_only.pop(ping.node, None)
+        elif member is not None:
             self._host.symptoms.tcp_only_probe(member, self._host.now())
             self._host.event_log.report_tcp_only(ping.node, ping.to, self._host.now())
 
     async def _accepted(self, ping: OpenStreamPing, _local: str) -> None:
+        self._host.symptoms.connection_accepted(ping.node, self._host.now())
         self._host.apply(lambda node, now: node.stream_ping_accepted(ping.seq, now))
 
     def _ping_failed(self, ping: OpenStreamPing, reason: str, *, refused: bool = False) -> None:

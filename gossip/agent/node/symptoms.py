@@ -72,6 +72,7 @@ class Symptoms:
         self.since = now
         self.datagrams: dict[Address, float] = {}  # time of the last datagram, by member address
         self.streams: dict[str, float] = {}  # when each host last opened a stream to this agent
+        self.accepted: dict[str, float] = {}  # when each member's host last accepted a TCP ping's connection
         self.complaints: dict[str, PeerErrors] = {}  # by host
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
@@ -112,6 +113,12 @@ class Symptoms:
         self.streams.pop(host, None)
         self.streams[host] = now
         _drop_oldest(self.streams)
+
+    def connection_accepted(self, name: str, now: float) -> None:
+        """Record that the host of the member `name` accepted the connection for a TCP ping."""
+        self.accepted.pop(name, None)
+        self.accepted[name] = now
+        _drop_oldest(self.accepted)
 
     def woke(self, late: float, now: float) -> None:
         """Record that the event loop woke up `late` seconds after its deadline, if that is significant."""

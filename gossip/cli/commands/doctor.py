@@ -34,7 +34,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     wrong.
 
     Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
-    Problems that the load balancers report are shown as in 'gossip status', but do not change the exit code.
+    Members that keep failing and returning, and problems that the load balancers report, are shown but do not
+    change the exit code.
     """
     from gossip.cli.tui.traffic import QUERY_TIMEOUT, query_traffic
 
@@ -42,12 +43,13 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     with connected(rpc_addr, rpc_auth, doing="examining the agent", unsupported=unsupported) as client:
         diagnosis = client.examine()
         report = query_traffic(client, client.overview(), QUERY_TIMEOUT)
-    found = {finding.seen for finding in diagnosis.findings}  # a load balancer also reports its own findings
+    findings = (*diagnosis.findings, *diagnosis.notices)
+    found = {finding.seen for finding in findings}  # a load balancer also reports its own findings
     traffic = [line for line in report.lines if line.severity is not Severity.OK and line.text not in found]
     if output_format == "json":
         show_json(_as_json(diagnosis, traffic))
     else:
-        for finding in diagnosis.findings:
+        for finding in findings:
             click.echo(printable(_line(finding)))
         for hold in diagnosis.holds:
             click.echo(printable(f"hold: {'; '.join(hold_texts(hold, diagnosis.now))}"))
@@ -68,6 +70,8 @@ def _summary(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> str:
     count = len(diagnosis.findings)
     if not count and traffic:
         return f"{traffic[0].severity}: {examined}; the network works, but see 'gossip status'"
+    if not count and diagnosis.notices:
+        return f"warning: {examined}; the network works now, but see above"
     if not count:
         return f"healthy: {examined}; UDP, full datagrams and TCP get through"
     return f"{counted(count, 'finding')}: {examined}"
@@ -79,6 +83,7 @@ def _as_json(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> dict[str, o
         "examined": diagnosis.examined,
         "peers": diagnosis.peers,
         "findings": [_finding_json(finding) for finding in diagnosis.findings],
+        "notices": [_finding_json(finding) for finding in diagnosis.notices],
         "traffic": [line._asdict() for line in traffic],
         "holds": [
             {name: getattr(hold, name) for name in HoldOverview.__annotations__} for hold in diagnosis.holds

@@ -45,7 +45,7 @@ def test_healthy_cluster_has_no_findings():
 
 
 def test_one_answer_in_three_is_enough():
-    assert findings_of(unhealthy(small=1, full=1, stream=1)) == []
+    assert findings_of(unhealthy(small=1, full=1, stream=1, reply_time=0.1)) == []
 
 
 @pytest.mark.parametrize(
@@ -58,6 +58,11 @@ def test_one_answer_in_three_is_enough():
         (unhealthy(small=3, stream=3), ("mtu", "n1", "me -> n1")),
         (unhealthy(heard=2.0), ("unreachable", "n1", "me <-> n1")),
         (unhealthy(elsewhere=address_of("n9")), ("address", "n1", "")),
+        (unhealthy(small=3, full=3, stream=1, reply_time=1.4), ("slow", "n1", "")),
+        (unhealthy(small=1, full=1, stream=1, reply_time=3.0), ("slow", "n1", "")),
+        (unhealthy(small=3, full=3, accepts_connections=True), ("slow", "n1", "")),
+        (unhealthy(accepts_connections=True), ("slow", "n1", "")),
+        (unhealthy(stream=3, heard=1.0, accepts_connections=True), ("udp", "n1", "me -> n1")),
         (unhealthy(refusal="the address is multicast"), ("address", "n1", "")),
     ],
 )

@@ -32,8 +32,12 @@ def test_a_site_whose_requests_fail_is_not_called_healthy():
     assert doctor._summary(Diagnosis("n1", 2, 3), failing).startswith("critical: n1 examined")
 
 
+def test_a_cluster_with_a_notice_is_not_called_healthy():
+    assert doctor._summary(Diagnosis("n1", 2, 3, notices=(FINDING,)), []).startswith("warning: n1 examined")
+
+
 def test_ipc_bodies_round_trip():
-    diagnosis = Diagnosis("n1", 2, 3, (FINDING,))
+    diagnosis = Diagnosis("n1", 2, 3, (FINDING,), notices=(FINDING,))
     assert Diagnosis.from_fields(diagnosis.to_fields()) == diagnosis
     (told,) = doctor._as_json(diagnosis, [])["findings"]
     assert (told["check"], told["peer"], told["direction"]) == ("udp", "n2", "n1 -> n2")

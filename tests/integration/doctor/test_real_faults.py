@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from gossip.agent.diagnosis.flapping import MIN_OUTAGES
 from tests.support.agents import OURS, SERF
 from tests.support.netns import QUICK_ANTI_ENTROPY, NamespacedAgent, Namespaces, unavailable_reason
 from tests.support.waiting import eventually
@@ -162,3 +163,31 @@ def test_finds_event_loop_delay_after_sigstop(net):
     delays = [found for found in findings(one, delays=True) if found["check"] == "delay"]
     assert len(delays) == 1
     assert "the event loop woke late" in delays[0]["seen"]
+
+
+def test_suspended_peer_is_slow_and_no_firewall_is_blamed(net):
+    one = net.start("n1", "-profile=lan")
+    two = net.start("n2", "-profile=lan", f"-join={one.host}")
+
+    def is_found() -> bool:
+        two.signal(signal.SIGCONT)
+        eventually(lambda: one.statuses().get("n2") == "alive", 40, "n2 to be alive")
+        two.signal(signal.SIGSTOP)
+        found = [(finding["check"], finding["peer"]) for finding in findings(one)]
+        assert found in ([], [("slow", "n2")])  # nothing is found if n2 has been marked as failed before
+        return bool(found)
+
+    eventually(is_found, 90, "a finding")
+    two.signal(signal.SIGCONT)
+
+
+def test_flapping_member_is_named_and_the_exit_code_stays_0(net):
+    one, two = pair(net)
+    for _ in range(MIN_OUTAGES):
+        two.signal(signal.SIGSTOP)
+        eventually(lambda: one.statuses()["n2"] == "failed", 60, "n2 to fail")
+        two.signal(signal.SIGCONT)
+        eventually(lambda: one.statuses()["n2"] == "alive", 60, "n2 to return")
+    assert findings(one) == []
+    assert "warning: flapping (n2): " in one.run("doctor").stdout
+    assert "lost and regained contact with n2" in one.run("status").stdout

@@ -114,3 +114,15 @@ def test_a_tcp_ping_failure_without_a_probe_is_ignored():
     rig.node.stream_ping_failed(7, "connection refused", rig.now)
     assert rig.emitted(PathsChecked) == []
     assert rig.node.health.score == 0
+
+
+def test_late_acks_count_during_the_extra_wait():
+    rig = Rig(SwimConfig(), members=("n1", "n2"))
+    rig.stop_probing()
+    rig.clear_records()
+    rig.node.check_paths("n1", rig.now, extra_wait=4.0)
+    (small, _), _ = rig.sent(Ping)
+    rig.advance(4.5)
+    rig.ack(small)
+    rig.advance(1.0)
+    assert rig.emitted(PathsChecked) == [PathsChecked("n1", small=True, full=False, stream=False)]
