@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from gossip.agent.flight_recorder import FlightRecorder
     from gossip.agent.http.exposition import Family
     from gossip.agent.http.message import Routes
+    from gossip.ipc.reload_bodies import ReloadResult
 
 EXIT_LEFT, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 DOCUMENTED = (
@@ -87,6 +88,19 @@ class Sections(Protocol):
         """Notify open dashboards that something has changed."""
 
 
+class Reloads(Protocol):
+    """`gossip.agent.tasks.reload.Reloader`, as seen by the commands, the status and the metrics."""
+
+    rejection: str
+    """Why the last reload was rejected, or "" if it succeeded."""
+
+    async def reload(self) -> "ReloadResult":
+        """Reload the settings, and wait for the result."""
+
+    async def restart_keys(self, fresh: AgentConfig) -> list[str]:
+        """Return the settings in `fresh` that only a restart can apply."""
+
+
 class Agent:
     """A running agent."""
 
@@ -111,6 +125,7 @@ class Agent:
         # served on the control socket
         self.routes: Routes = flight_recorder.routes if flight_recorder else {}
         self.site: Sections | None = None  # the dashboard, API and metrics; None unless `http` is set
+        self.reloader: Reloads | None = None  # None in a program that cannot load its settings again
         self.queries = QueryRouter(driver)
         self.holds = HoldKeeper(driver.node.tags, holds_path)
         self.cases = MemberHistory()

@@ -412,7 +412,7 @@ class Planner:
         self._last: Mapping[str, _BackendPlan] = {}  # replaced as a whole, so that threads may share it
 
     def plan(self, registrations: Iterable[Registration]) -> Planned:
-        """Return the plan for `registrations`.
+        """Return the plan for `registrations`, without those of backends that a reload has removed.
 
         Raises:
             LocalProtocolError: two registrations have the same key.
@@ -420,9 +420,8 @@ class Planner:
         # Sorting str gives the bytewise order of the encoded names, because both follow the code points.
         groups = {name: list(group) for name, group in groupby(sorted(registrations), attrgetter("backend"))}
         parts = {
-            name: self._plan_backend(name, groups.pop(name, [])) for name in sorted(self.config.backends)
+            name: self._plan_backend(name, groups.get(name, [])) for name in sorted(self.config.backends)
         }
-        assert not groups, "a registration was read with a different configuration"
         self._last = parts
         return Planned(
             Plan(tuple(part.backend for part in parts.values())),

@@ -94,6 +94,7 @@ class Reconciler:
         "_planner",
         "_reader",
         "_registrations",
+        "_removed_backends",
         "_report",
         "_reported",
         "_resync_at",
@@ -126,6 +127,7 @@ class Reconciler:
         self._began = self._resync_at = math.inf
         self._static_servers: Mapping[str, int] = {}
         self._registrations: tuple[Registration, ...] = ()
+        self._removed_backends: set[str] = set()  # by `reconfigure`, since the last `prepare`
         self._members: dict[str, MemberState] = {}
         self._failures = UnexplainedFailures()
         self._reported = ReportedCauses()
@@ -198,6 +200,7 @@ class Reconciler:
 
     def reconfigure(self, config: PlanConfig) -> None:
         """Use `config` from now on, and reread all members at the next `handle_timeout`."""
+        self._removed_backends |= {*self.config.backends} - {*config.backends}
         self._planner = self._planner_for(config)
         self.plan = self.replanned(config)
         self._reader = MemberReader(config, self._report)
@@ -299,6 +302,9 @@ class Reconciler:
         self, healths: HealthByServer, now: float, answering: Collection[tuple[str, int]] = ()
     ) -> PendingDecision:
         """Read everything that a decision needs from the node. The arguments are as for `handle_timeout`."""
+        if self._removed_backends:  # `reconfigure` must not change the servers during an evaluation
+            self._servers.forget_backends(self._removed_backends)
+            self._registrations, self._removed_backends = self._servers.lines, set()
         inputs = self._inputs(healths, now, answering)
         workload, members = self._servers.workload(inputs), None
         if now >= self._resync_at:

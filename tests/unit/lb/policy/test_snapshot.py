@@ -78,6 +78,21 @@ def test_a_new_backend_gets_the_servers_that_were_advertised_before():
     assert site.decide().backends_of("n3") == {"api"}
 
 
+def test_a_removed_backend_loses_its_last_server_and_gets_it_back_when_it_returns():
+    site, config = Site(), PlanConfig(backends=("web", "api"))
+    site.rig.retag("n3", **{"svc.api": "80"})
+    site.policy.reconfigure(config)
+    site.decide()
+    servers = site.policy.plan.servers
+    site.policy.reconfigure(PlanConfig())
+    assert [backend.name for backend in site.decide().plan.backends] == ["web"]
+    site.policy.reconfigure(config)
+    assert all(server.backend == "web" for server in site.policy.plan.servers)
+    site.rig.now += 2.0
+    assert site.decide().plan.servers == servers
+    assert any(server.backend == "api" for server in servers)
+
+
 def test_a_server_without_a_slot_is_counted():
     site = Site()
     site.rig.retag("n3", **WEB)
