@@ -3,7 +3,7 @@
 from tests.e2e.containers.engine import ROOT, Address
 from tests.support.urls import urlopen
 
-LAST_RELEASE = "db27e75"
+LAST_RELEASE = "6cbb2d8"
 _HEADER = "X-Custom-Template"
 _LAST_FRONTEND_LINE = "    default_backend {{ frontend.backend }}\n"
 

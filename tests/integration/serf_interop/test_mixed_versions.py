@@ -8,8 +8,10 @@ from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
-LAST_RELEASE = "db27e75"
-EARLIER_RELEASES = [pytest.param(commit, marks=pytest.mark.soak) for commit in ("2a400aa", "e1f79a6")]
+LAST_RELEASE = "6cbb2d8"
+EARLIER_RELEASES = [
+    pytest.param(commit, marks=pytest.mark.soak) for commit in ("2a400aa", "e1f79a6", "db27e75")
+]
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
 pytestmark = [pytest.mark.serf, pytest.mark.needs("history"), pytest.mark.timeout(180)]
