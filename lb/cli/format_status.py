@@ -172,7 +172,6 @@ def _state(status: CommandStatus, now: float) -> list[str]:
         ("waiting for", status.waits_for),
         ("what to do", status.remedy),
         (_problem_title(status, now), status.problem),
-        ("requests to a hung host may fail", status.obstacle),
         ("advice", status.advice),
     ):
         lines += paragraph(f"{title}: {text}") if text else []

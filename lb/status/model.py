@@ -194,7 +194,7 @@ class BalancerStatus(Struct, frozen=True, kw_only=True):
     problem: Annotated[str, _doc("Why HAProxy is not running the desired configuration")]
     problem_since: Time | None = None
     frozen_because: Annotated[str, _doc("Why haproxy.cfg is not updated; empty unless frozen")] = ""
-    obstacle: Annotated[str, _doc("Why requests at a hung host cannot be retried")] = ""
+    obstacle: Annotated[str, _doc("Always empty")] = ""
     advice: Annotated[str, _doc("How to improve the configuration")] = ""
     drifted: Annotated[
         Mapping[str, Time], _doc("Load balancers with a different server list, and since when")

@@ -30,7 +30,6 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, Unreachab
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
 from lb.haproxy.api.runtime import RuntimeApi
-from lb.haproxy.api.server_commands import shutdown_sessions_command
 from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
@@ -260,16 +259,6 @@ class HAProxy:
         return await offload(
             max(len(config.addresses), len(table.addresses)), describe_difference, config, table
         )
-
-    async def shutdown_old_worker_sessions(self, servers: Collection[ServerName]) -> None:
-        """Shut down the sessions that old workers, left over from reloads, still have with `servers`.
-
-        Raises:
-            HAProxyError: the master does not respond.
-        """
-        for worker in (await self.master.processes()).old_workers:
-            for name in servers:
-                await self.master.ask(f"@!{worker} {shutdown_sessions_command(name)}")
 
     async def old_requests(self, current: WorkerView) -> Counter[ServerName]:
         """Return the requests in flight in the workers that are older than the one that `current` shows.

@@ -4,8 +4,7 @@ Server names are validated before they become part of a command. A ``;`` or a li
 a second command.
 """
 
-import re
-from collections.abc import Collection, Container, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
@@ -40,14 +39,6 @@ MAX_BATCH = 100
 """The maximum number of commands in one line. A line of 100 commands was measured at 1.3 ms."""
 MAX_BATCH_BYTES = 7000
 """The maximum length of one command line. It fits even if ``tune.bufsize`` is half of its default."""
-
-LAST_VERSION_WITH_SHUTDOWN_RETRY = (2, 6)
-"""The newest HAProxy version that was seen to retry a request after ``shutdown session``.
-
-Versions 3.0 and 3.2 close the client connection instead.
-"""
-
-_SESSION = re.compile(r"^(0x[0-9a-f]+): .*? be=(\S+) srv=(\S+) ", re.MULTILINE)
 
 
 class RuntimeApi:
@@ -96,31 +87,6 @@ class RuntimeApi:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
         return await self._reader.read(backends, variables)
-
-    async def sessions(self, servers: Container[ServerName]) -> list[str]:
-        """Return the ids of the client sessions that use one of `servers`, oldest first.
-
-        Raises:
-            UnreachableError: the worker does not respond, or there are too many sessions to list.
-        """
-        rows = _SESSION.findall(await self._socket.ask("show sess"))
-        return [session for session, backend, server in rows if ServerName(backend, server) in servers]
-
-    async def shutdown_sessions(self, sessions: Iterable[str]) -> None:
-        """Shut down the sessions with these ids. Sessions that have already ended are ignored.
-
-        Raises:
-            UnreachableError: the worker does not respond.
-        """
-        await self._send(f"shutdown session {session}" for session in sessions)
-
-    async def retries_after_shutdown(self) -> bool:
-        """Return whether the worker retries a retryable request on another server after ``shutdown session``.
-
-        Raises:
-            UnreachableError: the worker does not respond.
-        """
-        return await self.version() <= LAST_VERSION_WITH_SHUTDOWN_RETRY
 
     async def version(self) -> Version:
         """Return the worker's HAProxy version, or (0, 0) if the worker does not report a version.

@@ -136,11 +136,6 @@ def delete_command(name: ServerName) -> str:
     return f"set server {require_safe_name(name)} state maint;del server {name};set server {name} state drain"
 
 
-def shutdown_sessions_command(name: ServerName) -> str:
-    """Return the command that shuts down all client sessions of a server."""
-    return f"shutdown sessions server {require_safe_name(name)}"
-
-
 def first_error(response: str) -> str:
     """Return the first line of `response` that is not a success message, or "" if there is no such line."""
     lines = [line.strip() for line in response.splitlines()]

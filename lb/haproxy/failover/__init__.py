@@ -1,1 +1,1 @@
-"""Makes HAProxy retry requests on another server when they are stuck on a hung host."""
+"""What the judge of traffic needs from HAProxy: the rules of each backend, and a watchdog for ejections."""

@@ -78,9 +78,9 @@ class HungServers:
         self._examined: list[_Stall] = []  # `conclude` decides about these servers
         self._next_recovery_probe = 0.0
 
-    def stalled_at(self) -> dict[Server, float]:
-        """Return each hung server, with the start of its stall."""
-        return {each.server: each.since for each in self._stalls.values() if each.is_hung}
+    def hung(self) -> list[Server]:
+        """Return the servers that are hung."""
+        return [each.server for each in self._stalls.values() if each.is_hung]
 
     def probes(
         self,

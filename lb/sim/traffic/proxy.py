@@ -5,7 +5,7 @@ success. Only `Proxy.served` shows what the clients have received.
 """
 
 from collections import Counter
-from heapq import heapify, heappop, heappush
+from heapq import heappop, heappush
 from itertools import count
 from math import inf
 from operator import attrgetter
@@ -120,16 +120,6 @@ class Proxy:
                     server.retried += 1
                     others = [each for each in self._rotation if each is not server]
                     self._attempt(self._choose(request, others or self._rotation), request, retries - 1, end)
-
-    def close_connections(self, name: ServerName, now: float) -> None:
-        """End the attempts on a server as if the server had closed their connections."""
-        hung = self.servers[name]
-        if not hung.in_flight:
-            return
-        for index, (_, number, server, _, request, retries) in enumerate(self._attempts):
-            if server is hung:
-                self._attempts[index] = now, number, server, Outcome.CLOSED, request, retries
-        heapify(self._attempts)
 
     def _choose(self, request: Request, servers: list[ProxyServer]) -> ProxyServer | None:
         if not servers:

@@ -11,15 +11,12 @@ from lb.cli import run as gossip_lb
 from lb.cli.api_client import request_balancer
 from lb.cli.format_status import format_status, read_status
 from lb.config_loader import load_lb_config
-from lb.haproxy.api.runtime import LAST_VERSION_WITH_SHUTDOWN_RETRY
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.process.master_process import version_of
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
 from lb.locations import SOCKET_NAME
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.integration.lb.run_harness import balancing
-from tests.support.abilities import missing
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
@@ -175,9 +172,6 @@ def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.Captu
         code, lines = check(site, capsys)
     assert (code, failures(lines)) == (0, [])
     assert f"ok    haproxy reads {site.config}" in lines
-    needs_capability = version_of("haproxy") > LAST_VERSION_WITH_SHUTDOWN_RETRY
-    lacks_capability = needs_capability and bool(missing("net_admin"))
-    assert ("give it CAP_NET_ADMIN" in "".join(lines)) == lacks_capability
 
 
 @pytest.mark.needs("netns", "net_admin")

@@ -31,7 +31,7 @@ class Site(Balancer):
         return Membership(self.suspects.__contains__, of_node.has_failed, self.now - self.heard_ago, 1.0)
 
     def run(self, seconds):
-        """Return the servers that are drained, and those whose connections are closed, after `seconds`."""
+        """Return the servers that are drained after `seconds`."""
         for _ in range(round(seconds / POLL_INTERVAL)):
             self.rig.now += POLL_INTERVAL
             probes = self.judge.observe(
@@ -43,18 +43,18 @@ class Site(Balancer):
             actions = self.judge.decide(
                 ProbeResults(set(probes.members if self.agent_probes else ()), silent)
             )
-        return list(actions.hung), [each.full_name for each in actions.to_close]
+        return list(actions.hung)
 
 
 def test_a_hung_server_is_drained_and_probed_each_second_until_it_responds():
     site = Site()
-    assert site.run(0.4) == ([], [])
-    assert site.run(0.2) == ([A], [A])
+    assert site.run(0.4) == []
+    assert site.run(0.2) == [A]
     site.views[A] = UP
-    assert site.run(5) == ([A], [A])
+    assert site.run(5) == [A]
     assert site.server_probes in (5, 6)
     site.unresponsive = set()
-    assert site.run(1.2) == ([], [])
+    assert site.run(1.2) == []
 
 
 @pytest.mark.parametrize(
@@ -70,39 +70,28 @@ def test_a_hung_server_is_drained_and_probed_each_second_until_it_responds():
         pytest.param({"a": replace(TIMED_OUT, responses=None)}, id="it is in TCP mode"),
     ],
 )
-def test_a_server_keeps_its_connections_if(change):
-    assert Site(**change).run(20) == ([], [])
+def test_a_server_stays_in_rotation_if(change):
+    assert Site(**change).run(20) == []
 
 
 def test_the_agent_must_have_heard_a_member_since_the_stall_began():
     site = Site(heard_ago=1.1)
-    assert site.run(1.4) == ([], [])
-    assert site.run(0.2) == ([A], [A])
+    assert site.run(1.4) == []
+    assert site.run(0.2) == [A]
 
 
 def test_a_check_that_timed_out_replaces_the_probe_and_the_drain():
     site = Site(a=TIMED_OUT, suspects=set())
     site.fail("a")
-    assert site.run(3) == ([], [A])
+    assert site.run(3) == []
     assert site.server_probes == 0
-
-
-def test_requests_that_would_not_be_retried_stay_on_a_hung_server():
-    assert Site(rules=BackendRules(retries_elsewhere=False)).run(1) == ([A], [])
-
-
-def test_the_sessions_of_a_tcp_service_at_the_same_address_stay_open():
-    site = Site()
-    address = site.decisions.plan.servers[0].address
-    site.views[ServerName("raw", "a")] = replace(STALLED, responses=None, address=address)
-    assert site.run(1) == ([A], [])
 
 
 def test_a_hung_server_that_is_removed_is_forgotten():
     site = Site()
     site.run(1)
     del site.views[A]
-    assert site.run(0.2) == ([], [])
+    assert site.run(0.2) == []
 
 
 @pytest.mark.parametrize(("agent_probes", "member_probes"), [(True, 4), (False, 48)])

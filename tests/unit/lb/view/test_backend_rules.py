@@ -53,12 +53,6 @@ def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, back
     assert {name for name, each in rules.items() if each.has_own_fallback} == backends
 
 
-@pytest.mark.parametrize(("line", "retries_elsewhere"), [("", True), ("retries 0", False)])
-def test_requests_are_retried_elsewhere_unless_the_backend_forbids_it(line, retries_elsewhere):
-    config = parse_config(f"backend web\n retries 3\n option redispatch\n {line}\n".encode())
-    assert read_rules(config, {"web": None})["web"].retries_elsewhere is retries_elsewhere
-
-
 @pytest.mark.parametrize("config", [None, parse_config(b"")])
 def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
     assert read_rules(config, {"web": None}) == {"web": BackendRules(may_eject=True)}
