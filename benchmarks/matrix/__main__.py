@@ -58,7 +58,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="LINE",
         help="add a line to our site's table [lb], such as 'backend.web.eject = true'",
     )
-    add("--jobs", type=positive, default=8, help="cells that run at once [default: %(default)s]")
+    add("--jobs", type=positive, default=6, help="cells that run at once [default: %(default)s]")
     add(
         "--results",
         type=Path,
@@ -139,10 +139,10 @@ async def measure(cells: list[Cell], sockets: dict[Contender, str], options: arg
     await asyncio.gather(*map(measure_one, sorted(cells, key=lambda cell: -cell.seconds)))
 
 
-def main() -> int:
+def main(arguments: list[str] | None = None) -> int:
     """Run the command line, and return the exit code."""
     parser = build_parser()
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     folder = options.results = options.results.resolve()
     try:
         cells = selected_cells(options)

@@ -118,7 +118,7 @@ def _notes(results: Sequence[Result]) -> Iterator[str]:
     missed = sum(map(verdict.is_missed, results))
     yield (
         f"Red ({missed} of {len(results)} cells): gossip-lb loses over {verdict.MARGIN} points more than"
-        f" plain HAProxy, or is alone in failing a kind of client in a fault of up to {verdict.SHORT_FAULT} s."
+        f" plain HAProxy, or alone fails a kind of client in a fault of up to {verdict.SHORT_FAULT} s."
     )
     yield "A star marks the sum of several runs. A run counts requests before, during and after its fault."
     settings = sorted({line for result in results for line in result.settings})

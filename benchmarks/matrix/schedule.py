@@ -18,7 +18,7 @@ RECOVERY = 8.0
 PAGE_SECONDS, BURST_PAGE_SECONDS, SLOW_POST_SECONDS = 0.2, 0.05, 3.0
 SLOW_POST_SHARE = 0.15
 SESSIONS, WEBSOCKETS, DOWNLOADS = 6, 6, 3
-BURST_SIZE, BURST_INTERVAL = 30, 4
+BURST_SIZE, BURST_INTERVAL = 20, 4
 """Each host that a burst hits gets this many requests at once, at this interval."""
 
 
