@@ -7,7 +7,8 @@ import os
 import signal
 import tempfile
 from collections.abc import Callable, Iterator
-from math import inf
+from contextlib import suppress
+from math import ceil, inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -36,6 +37,12 @@ settings.register_profile("ci", settings.get_profile("test"))  # Hypothesis sele
 settings.register_profile("soak", _FIXED, max_examples=1_000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "test"))
 
+WORKERS_PER_CORE = 3
+"""Most tests wait for other processes, so `-n auto` starts more workers than there are cores."""
+MAX_WORKERS = 12
+"""Each worker collects all tests. More workers would also only wait for the longest file."""
+CPU_QUOTA = Path("/sys/fs/cgroup/cpu.max")
+
 UNWIND_TIME = 20
 """Seconds in which Trio must end its tasks after a test has timed out."""
 
@@ -52,6 +59,16 @@ def pytest_configure(config: pytest.Config) -> None:
     profile.install()
     for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_", "PYTHONUNBUFFERED"))]:
         del os.environ[name]  # the user's own settings would reach the programs under test
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Choose the workers of `-n auto` for the cores that this process may use, also in a container."""
+    cores: float = len(os.sched_getaffinity(0))
+    with suppress(OSError, ValueError):  # without a limit, the quota is "max"
+        quota, period = map(int, CPU_QUOTA.read_text().split())
+        cores = min(cores, quota / period)
+    return min(ceil(WORKERS_PER_CORE * cores), MAX_WORKERS)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,4 @@
-"""The tests' load generator: clients that send at fixed rates, however long the responses take.
+"""The tests' load generator: clients that send at fixed rates, with a limit for the requests in flight.
 
 The clients use all given load balancers, and try the next one if a connection is refused, as with several DNS
 records. They never retry a request that a load balancer may have begun to process. Tests that run inside Trio
@@ -25,10 +25,12 @@ from tests.support.waiting import eventually
 
 HTTP_PORT, HTTPS_PORT = 8080, 8443
 HOST_NAME = "shop.example.com"
-TIMEOUT = 40.0
+REQUEST_TIMEOUT = 40.0
 """Seconds after which a client gives up. This is longer than any timeout of the load balancer."""
 MAX_CATCH_UP = 0.5
 """Seconds of requests that are sent at once after a stall of the machine. Older requests are left out."""
+MIN_IN_FLIGHT = 10
+"""The lowest default limit for the requests in flight."""
 CHUNK = 65_536
 USERS = 50
 PERMANENT_USERS = 10
@@ -169,14 +171,21 @@ class Load:
         self,
         balancers: Sequence[str],
         traffic: Sequence[Traffic],
-        timeout: float = TIMEOUT,
-        max_in_flight: float = inf,
+        timeout: float | None = None,
+        max_in_flight: float | None = None,
     ) -> None:
-        """`max_in_flight` lowers the rate on a machine that is too slow, where requests would time out."""
-        self._max_in_flight = max_in_flight
+        """While `max_in_flight` requests are waiting, further requests are skipped and counted in `skipped`.
+
+        The default limit is `MAX_CATCH_UP` seconds of traffic, so that the load does not overload a slow
+        machine. A test of slow, hung or overloaded servers passes a `timeout`. The default limit then covers
+        all requests that can wait for so long, and the clients never slow down.
+        """
+        rate = sum(each.rate for each in traffic)
+        self._max_in_flight = max_in_flight or max(MIN_IN_FLIGHT, rate * (MAX_CATCH_UP + (timeout or 0)))
+        self.skipped = 0
         self.exchanges: list[Exchange] = []
         self.random = Random(1)
-        self._balancers, self._traffic, self._timeout = balancers, traffic, timeout
+        self._balancers, self._traffic, self._timeout = balancers, traffic, timeout or REQUEST_TIMEOUT
         self._cookies: list[dict[str, str]] = [{} for _ in range(USERS)]
         self._streams: set[trio.abc.Stream] = set()
         self._started, self._stopped = threading.Event(), trio.Event()
@@ -205,7 +214,8 @@ class Load:
         return max(exchange.ended - exchange.sent for exchange in self.exchanges)
 
     def __str__(self) -> str:
-        return f"{len(self.exchanges)} requests, {len(self.failures)} failed {self.problems}"
+        skipped = f", {self.skipped} skipped" if self.skipped else ""
+        return f"{len(self.exchanges)} requests, {len(self.failures)} failed {self.problems}{skipped}"
 
     def wait_for(self, count: int) -> list[Exchange]:
         """Wait until `count` requests that are sent from now on have ended, and return them."""
@@ -272,6 +282,8 @@ class Load:
                 due += 1 / traffic.rate
                 if len(self._requests.child_tasks) - len(self._traffic) < self._max_in_flight:
                     self._requests.start_soon(self._exchange, traffic.send, Exchange(traffic.kind))
+                else:
+                    self.skipped += 1
             with trio.move_on_at(due):
                 await self._stopped.wait()
 

@@ -22,7 +22,7 @@ from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from tests.support.isolation import free_block
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 
 HOST = f"{free_block()}.1"
 """The address of this test process."""
@@ -57,7 +57,7 @@ class HAProxySite:
         )
         self.renderer = Renderer(self.render_config)
         self._plan = PlanConfig(allow_loopback=True)
-        self.haproxy = HAProxy(self.sockets, runtime_timeout=5.0, reload_timeout=20.0)
+        self.haproxy = HAProxy(self.sockets, runtime_timeout=TIMEOUT, reload_timeout=TIMEOUT)
 
     def content(self, servers: dict[str, int]) -> bytes:
         """Return a haproxy.cfg for servers that listen on the given ports of `HOST`."""
@@ -84,7 +84,7 @@ class HAProxySite:
         supervisor = self.supervisor()
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
-            await self.haproxy.confirm(parse_config(content), trio.current_time() + 20)
+            await self.haproxy.confirm(parse_config(content), trio.current_time() + TIMEOUT)
             # the master socket opens after the worker's socket
             await eventually_async(self.haproxy.processes)
             try:
@@ -122,7 +122,7 @@ class Gate:
         await self._opened.wait()
 
 
-class _GatedServer(WebServer):
+class GatedServer(WebServer):
     """A web server that responds only while its gate is open."""
 
     def __init__(self, name: str, delay: float, gate: Gate) -> None:
@@ -143,7 +143,7 @@ async def web_servers(
     """Run web servers on free ports of `HOST`, and yield their ports by name."""
     async with trio.open_nursery() as nursery:
         ports: dict[str, int] = {}
-        servers = [_GatedServer(name, delay, gate) if gate else WebServer(name, delay) for name in names]
+        servers = [GatedServer(name, delay, gate) if gate else WebServer(name, delay) for name in names]
         for name, server in zip(names, servers, strict=True):
             ports[name] = await nursery.start(partial(server.run, HOST, 0))
         yield ports

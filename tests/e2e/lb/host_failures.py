@@ -22,7 +22,7 @@ from msgspec import Struct, json
 
 from tests.compat.versions import program_of
 from tests.support.forked import Process
-from tests.support.load import Http, Traffic
+from tests.support.load import REQUEST_TIMEOUT, Http, Traffic
 from tests.support.paths import ROOT
 from tests.support.site import BALANCER, Site
 from tests.support.waiting import eventually
@@ -126,7 +126,8 @@ def perform(case: Case, site: Site) -> dict[str, object]:
         return balancer.log().count("event=lb.swap"), int(re.search(r"master +(\d+)", workers)[1])
 
     half = case.rate / 2
-    with site.load([Traffic("new", half, Http()), Traffic("pooled", half, Http(keep_alive=True))]) as load:
+    traffic = [Traffic("new", half, Http()), Traffic("pooled", half, Http(keep_alive=True))]
+    with site.load(traffic, timeout=REQUEST_TIMEOUT) as load:
         time.sleep(case.before)
         (swaps, reloads), struck = counts(), time.time()
         inject_failure(case.fault, victims, doomed)

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from gossip.drain.holds import holds_in
 from tests.support import forked
-from tests.support.load import Http, Load, Traffic
+from tests.support.load import REQUEST_TIMEOUT, Http, Load, Traffic
 from tests.support.site import TIMEOUT, Host, Site
 from tests.support.waiting import eventually
 
@@ -80,6 +80,7 @@ class Shop:
             Traffic("POST", 0.25 * good, Http("POST", path)),
             Traffic(BROKEN, rate * broken_share, Http("GET", "/broken")),
         ]
+        options.setdefault("timeout", REQUEST_TIMEOUT)  # requests pile up at slow and hung hosts
         return self.site.load([each for each in traffic if each.rate], **options)
 
     def load_at(self, utilization: float) -> Load:

@@ -9,7 +9,7 @@ from tests.compat.versions import program_of
 from tests.support.certificates import client_context, issue
 from tests.support.load import HOST_NAME, HTTPS_PORT, Http, Load, Traffic, browsers
 from tests.support.site import BALANCER, Balancer, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(600)]
 
@@ -40,15 +40,17 @@ def https_load(site: Site, rate: float) -> Load:
 def test_good_release_is_deployed_and_failing_requests_are_reported(site: Site) -> None:
     balancer = start(site, hosts=2)
     first, second = site.hosts
-    with https_load(site, 50) as load:
+    with site.load(browsers(50, tls=client_context()), max_in_flight=10) as load:
         assert first.deploy("v2", "--check=/healthz").wait(120) == 0, first.deploy_log("v2")
         eventually(lambda: b"v2" in {exchange.body for exchange in load.wait_for(4)})
         assert load.problems == {}
         second.fail_requests(1)
         eventually(lambda: "requests are failing" in balancer.log(), what=balancer.status)
-        headline = balancer.command("status").stdout.splitlines()[0]
-    assert not headline.startswith("OK")
-    assert second.name in headline
+        for attempt in Retry():
+            with attempt:
+                headline = balancer.command("status").stdout.splitlines()[0]
+                assert not headline.startswith("OK")
+                assert second.name in headline
 
 
 @pytest.mark.soak

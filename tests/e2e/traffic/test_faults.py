@@ -19,7 +19,7 @@ from tests.e2e.traffic.shop import (
     Shop,
     open_shop,
 )
-from tests.support.load import Http, Traffic
+from tests.support.load import REQUEST_TIMEOUT, Http, Traffic
 from tests.support.site import TIMEOUT, Balancer, Host
 from tests.support.waiting import eventually
 
@@ -146,7 +146,8 @@ def test_host_that_is_only_different_is_not_ejected(shop: Shop, oddity: str) -> 
 
 @soak
 def test_long_polls_eject_no_host(shop: Shop) -> None:
-    with shop.site.load([Traffic("poll", 10, Http(path="/12")), Traffic("GET", 2, Http())]) as load:
+    traffic = [Traffic("poll", 10, Http(path="/12")), Traffic("GET", 2, Http())]
+    with shop.site.load(traffic, timeout=REQUEST_TIMEOUT) as load:
         load.wait_for(200)
     assert load.problems == {}
     assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)

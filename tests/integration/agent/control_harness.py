@@ -9,11 +9,8 @@ from tests.integration.agent.harness import PATIENCE
 
 
 async def read_all(stream: trio.SocketStream) -> bytes:
-    data = b""
     with trio.fail_after(PATIENCE):
-        while chunk := await stream.receive_some():
-            data += chunk
-    return data
+        return b"".join([chunk async for chunk in stream])
 
 
 async def exchange(path: Path, request: bytes) -> bytes:

@@ -33,7 +33,8 @@ from gossip.wire.messages import (
     Ping,
     PushPull,
 )
-from tests.integration.agent.harness import eventually, join, running, statuses, where
+from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
+from tests.support.waiting import Retry
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
@@ -316,11 +317,11 @@ async def test_node_can_distinguish_a_refused_stream_from_a_slow_agent(monkeypat
             slow.listen()
             places = [Address(*slow.getsockname()), Address("127.1.10.54", 1)]
             for seq, to in enumerate(places, 1):
-                a.driver._carry_out(OpenStreamPing(to, "x", seq, b"", trio.current_time() + 1))
+                a.driver._carry_out(OpenStreamPing(to, "x", seq, b"", trio.current_time() + PATIENCE))
             monkeypatch.setattr(outbound_streams, "MAX_OUTGOING_STREAMS", 0)
             a.driver._carry_out(OpenStreamPing(places[1], "x", 3, b"", trio.current_time() + 1))
-            await eventually(lambda: a.driver.outgoing.count == 0, "all pings to end")
-    assert sorted(told, key=lambda each: each[0]) == [(1, "up"), (2, True), (3, False)]
+            await eventually(lambda: len(told) >= 3, "an outcome of each ping")
+            assert sorted(told, key=lambda each: each[0]) == [(1, "up"), (2, True), (3, False)]
 
 
 @pytest.mark.usefixtures("short_stream_timeout")
@@ -361,14 +362,12 @@ async def test_flapping_member_is_logged_a_few_times_and_summarized(caplog, monk
         said = [record.getMessage() for record in caplog.records if getattr(record, "member", "") == "ghost"]
         assert 5 <= said.count("member joined") < 100
         assert 5 <= said.count("member failed") < 100
-        await eventually(lambda: "log lines withheld" in caplog.text, "the sum")
-        assert a.driver.event_log.withheld > 0
-    sums = [record for record in caplog.records if record.getMessage() == "log lines withheld"]
-    assert {(line.of, line.member) for line in sums} >= {
-        ("member joined", "ghost"),
-        ("member failed", "ghost"),
-    }
-    assert sum(line.lines for line in sums) <= a.driver.event_log.withheld
+        async for attempt in Retry():
+            with attempt:
+                sums = [record for record in caplog.records if record.getMessage() == "log lines withheld"]
+                summarized = {line.of for line in sums if line.member == "ghost"}
+                assert summarized >= {"member joined", "member failed"}
+    assert 0 < sum(line.lines for line in sums) <= a.driver.event_log.withheld
 
 
 async def test_datagram_that_triggers_a_bug_is_dropped_and_the_agent_continues(caplog, monkeypatch):

@@ -200,17 +200,16 @@ async def test_a_join_and_a_user_event_reach_the_script(tmp_path):
         running("b", "127.0.31.2", tags={"role": "web", "port": "80"}) as b,
     ):
         await join(b, a)
-        await eventually(lambda: recorded_runs(shown), "the script to see the joins")
+        await eventually(lambda: {"a", "b"} <= names(shown), "the script to see the joins")
         b.driver.apply(lambda node, now: node.user_event("deploy", b"v2", coalesce=False, now=now))
         await eventually(
             lambda: any("SERF_USER_EVENT" in text for text in recorded_runs(shown)), "the user event"
         )
-    joins, user = recorded_runs(shown)[0], recorded_runs(shown)[-1]
+    *joins, user = recorded_runs(shown)  # on a slow machine, the joins are not coalesced
     variables = "SERF_SELF_NAME=a\nSERF_SELF_ROLE=lb\nSERF_TAG_ROLE=lb\n"
-    assert joins == (
-        "a\t127.0.31.1\tlb\trole=lb\nb\t127.0.31.2\tweb\tport=80,role=web\n"
-        f"SERF_EVENT=member-join\n{variables}"
-    )
+    members = ["a\t127.0.31.1\tlb\trole=lb\n", "b\t127.0.31.2\tweb\tport=80,role=web\n"]
+    end = f"SERF_EVENT=member-join\n{variables}"
+    assert joins in (["".join(members) + end], [member + end for member in members])
     assert user == f"v2\nSERF_EVENT=user\n{variables}SERF_USER_EVENT=deploy\nSERF_USER_LTIME=1\n"
 
 

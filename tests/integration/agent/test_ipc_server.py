@@ -76,7 +76,6 @@ async def test_crashing_command_closes_only_its_connection(monkeypatch, caplog):
 
 
 async def test_a_client_that_does_not_read_is_dropped(monkeypatch, caplog, tmp_path):
-    monkeypatch.setattr(ipc_output, "WRITE_TIMEOUT", 0.05)
     dropped = "a client does not read its answers"
     unix = f"unix:{tmp_path}/rpc"  # its buffers do not grow
     async with running("a", "127.1.21.41", rpc_addr=unix) as a, ipc(a) as client, ipc(a) as other:
@@ -87,8 +86,10 @@ async def test_a_client_that_does_not_read_is_dropped(monkeypatch, caplog, tmp_p
                     await client.send("stats", 2)
 
         async with trio.open_nursery() as nursery:
+            monkeypatch.setattr(ipc_output, "WRITE_TIMEOUT", 0.05)
             nursery.start_soon(ask_on)
             await eventually(lambda: dropped in reasons(caplog), "the client to be dropped")
+            monkeypatch.undo()
             nursery.cancel_scope.cancel()
         assert await other.ask("stats", 3) == ""
 
@@ -291,10 +292,13 @@ async def test_leave_answers_when_it_is_complete_and_then_the_agent_stops():
     async with running("a", "127.1.21.18") as a, running("b", "127.1.21.19") as b, ipc(b) as client:
         await join(b, a)
         await eventually(lambda: statuses(a) == {"a": "alive", "b": "alive"}, "two members")
+        may_finish = trio.Event()
+        b.before_finish_leave = may_finish.wait
         await client.send("leave", 2)
         await eventually(lambda: b.is_leaving, "the leave to begin")
         async with ipc(b) as other:
             assert await other.ask("join", 2, {"Existing": []}) == "Serf can't Join after Leave or Shutdown"
+        may_finish.set()
         assert (await client.receive())["Error"] == ""
         assert b.driver.leave_finished.is_set()
         assert await client.is_closed()

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from gossip.agent.node.host_loop import HostLoop, Served, own_loop
+from tests.support.waiting import eventually_async
 
 
 @pytest.fixture
@@ -160,7 +161,7 @@ def test_large_datagram_is_interleaved_with_tasks(pair):
         theirs.send(b"long")
         theirs.send(b"next")
         await done.wait()
-        await trio.sleep(0.01)
+        await eventually_async(lambda: b"next" in log)
 
     run(program)
     assert log == [0, 1, 2, b"next"]

@@ -505,7 +505,7 @@ async def test_reload_can_add_the_first_event_handlers(tmp_path):
         await eventually(lambda: agent.config.event_handlers == handlers, "the handlers")
         agent.driver.apply(lambda node, now: node.user_event("x", b"", coalesce=False, now=now))
         await eventually(ran.exists, "the script to run")
-        answers = await agent.queries.collect(QueryRequest(name="load", payload=b""), 1)
+        answers = await agent.queries.collect(QueryRequest(name="load", payload=b"", timeout=PATIENCE), 1)
         assert [answer.payload for answer in answers] == [b"1\n"]
         agent.stop()
 

@@ -115,7 +115,8 @@ def test_ipc_bodies_round_trip():
 def test_peer_explains_the_failure_of_a_killed_agent(tmp_path):
     with agents(tmp_path) as started:
         one = started.start(OURS, "o1", "-profile=local")
-        two = started.start(OURS, "o2", "-profile=local", f"-join={one.host}")
+        two = started.start(OURS, "o2", "-profile=local", f"-retry-join={one.host}")
+        eventually(lambda: "o2" in one.members(), what="the join")
         nothing = one.run("explain", "o2")
         assert nothing.returncode == 0
         assert "has not seen any suspicion of o2" in nothing.stdout

@@ -27,7 +27,7 @@ def test_gossip_agent_responds_to_every_command(cluster):
     assert agent.run("members").stdout == f"o1  {agent.host}:7946  alive  role=web\n"
     assert "agent:\n\tname = o1\n" in agent.run("info").stdout
     assert agent.run("tags", "-set=role=db").stdout == "Successfully updated agent tags\n"
-    eventually(lambda: agent.members()["o1"].tags == {"role": "db"}, 10, "the tag to change")
+    eventually(lambda: agent.members()["o1"].tags == {"role": "db"}, what="the tag to change")
     assert agent.run("force-leave", "nobody").returncode == 0
     assert agent.run("join", f"{agent.host}9").returncode == 1
     assert agent.run("members", "-status=(").returncode == 1

@@ -6,7 +6,7 @@ import trio
 from lb.cli import run as gossip_lb
 from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import HAProxySite
-from tests.support.waiting import eventually_async
+from tests.support.waiting import Retry, eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -40,6 +40,8 @@ async def test_one_member_serves_in_a_backend_for_each_of_its_services(
         await scene.runs("host-1", "host-1")
         backends = set(map(str, (await site.haproxy.runtime.table()).addresses))
         assert backends == {"web/host-1", "api/host-1"}
-        await trio.to_thread.run_sync(gossip_lb, ["status", f"--config-path={site.config}"])
-        told = " ".join(capsys.readouterr().out.split())
-        assert "not added from host-1: service db: this balancer has no such backend" in told
+        async for attempt in Retry():
+            with attempt:
+                await trio.to_thread.run_sync(gossip_lb, ["status", f"--config-path={site.config}"])
+                told = " ".join(capsys.readouterr().out.split())
+                assert "not added from host-1: service db: this balancer has no such backend" in told

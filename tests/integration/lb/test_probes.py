@@ -7,6 +7,7 @@ import pytest
 
 from lb.probes import MAX_CONNECTS, find_accepting, find_refusing
 from tests.support.real_haproxy import HOST, free_port, web_servers
+from tests.support.waiting import TIMEOUT
 
 pytestmark = pytest.mark.trio
 
@@ -40,6 +41,11 @@ async def test_socket_creation_error_counts_as_neither_accepted_nor_refused() ->
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert found == (frozenset(), frozenset())
+
+
+@pytest.fixture(autouse=True)
+def _long_refusal_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lb.probes.REFUSAL_TIMEOUT", TIMEOUT)
 
 
 async def test_closed_ports_refuse_and_listeners_do_not() -> None:

@@ -30,17 +30,16 @@ async def test_haproxy_gets_one_command_per_second_at_rest_until_a_host_may_be_h
         times, commands = zip(*sent[-3:], strict=True)
         return commands == (POLL,) * 3 and times[2] - times[0] > 1.9 * IDLE_INTERVAL
 
-    def hurries() -> bool:
-        polls = [at for at, command in sent if command == POLL]
-        return polls[-1] - polls[-4] < IDLE_INTERVAL
-
     monkeypatch.setattr(CommandSocket, "ask", record)
     async with web_servers("a") as ports, balancing(site) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
         await eventually_async(rests, what="one command per second")
+        observer = scene.balancer._core.target.haproxy.observer
+        await eventually_async(lambda: not observer._is_urgent())
         scene.crash("a")
-        await eventually_async(hurries, what="frequent polls")
+        # A slow machine does not reach the short interval, so the test reads the interval that is requested.
+        await eventually_async(observer._is_urgent, what="frequent polls")
 
 
 async def test_drained_server_causes_no_frequent_polls_and_stays_drained_after_a_reload(

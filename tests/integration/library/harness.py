@@ -1,6 +1,7 @@
 """Settings and waits for the tests of the Python API."""
 
 import gossip
+from tests.support import profile
 
 TIMEOUT = 60.0
 """Ends a wait in a test that is broken."""
@@ -9,7 +10,8 @@ DEAD_SEED = "127.0.0.1:1"
 
 def settings(name, **others):
     """Return the settings of an agent on a port of its own, without an RPC server."""
-    return gossip.AgentConfig(**{"node_name": name, "bind": "127.0.0.1:0", "rpc_addr": ""} | others)
+    defaults = {"node_name": name, "bind": "127.0.0.1:0", "rpc_addr": ""}
+    return gossip.AgentConfig(**profile.SETTINGS | defaults | others)
 
 
 def address(agent):

@@ -5,6 +5,7 @@ import shlex
 import signal
 
 from gossip.run.process_table import is_running
+from tests.support.waiting import eventually
 
 
 def test_thread_dump_does_not_end_a_background_command(parent):
@@ -21,4 +22,4 @@ def test_thread_dump_does_not_end_a_background_command(parent):
     (server,) = parent.application_pids
     os.kill(server, signal.SIGKILL)
     assert parent.wait() == 137
-    assert not is_running(helper)
+    eventually(lambda: not is_running(helper), what="the end of the helper")

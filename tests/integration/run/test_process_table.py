@@ -9,6 +9,7 @@ import pytest
 
 from gossip.run.process_table import is_running, may_own_socket, owner_of, read_processes
 from tests.integration.run.harness import WITHOUT_CAPABILITIES
+from tests.support.waiting import Retry
 
 
 def test_process_has_its_pipes_and_sockets_until_it_exits():
@@ -17,9 +18,11 @@ def test_process_has_its_pipes_and_sockets_until_it_exits():
         command = ["sh", "-c", "echo >&2; read line"]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=given, stderr=subprocess.PIPE) as shell:
             shell.stderr.readline()
-            (process,) = read_processes(shell.pid)
-            assert process.input_pipe == f"pipe:[{os.fstat(shell.stdin.fileno()).st_ino}]"
-            assert process.output_pipe == ""
+            for attempt in Retry():  # the shell undoes its redirection after the line
+                with attempt:
+                    (process,) = read_processes(shell.pid)
+                    assert process.input_pipe == f"pipe:[{os.fstat(shell.stdin.fileno()).st_ino}]"
+                    assert process.output_pipe == ""
             assert may_own_socket(shell.pid, [foreign, own])
             assert not may_own_socket(shell.pid, [foreign])
             shell.kill()

@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.lb.cli.cli_runner import CliRunner
 from tests.support.site import STATIC, TIMEOUT, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 
 @pytest.mark.haproxy
@@ -32,7 +32,9 @@ def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys
         assert "web-1 arrived" in before["reason"]
         assert f"rolled back to change {before['id']}" in operator.run_command("rollback", str(before["id"]))
         assert operator.servers() == {"web-1"}
-        assert balancer.servers() == {"web-1": "UP"}
+        for attempt in Retry():
+            with attempt:
+                assert balancer.servers() == {"web-1": "UP"}
         balancer.restart_daemon()
         eventually(lambda: "phase" in operator.status(), TIMEOUT, "an answer")
         assert "rolled back to change" in operator.run_command("status", code=3)
@@ -46,7 +48,9 @@ def test_nothing_changes_from_freeze_or_rollback_until_unfreeze(tmp_path, capsys
         eventually(lambda: operator.servers() == {"web-1", "web-2"}, TIMEOUT, "web-3 is out")
         assert "frozen: run 'gossip-lb unfreeze'" in operator.run_command("rollback")
         assert operator.servers() == {"web-1", "web-2", "web-3"}
-        (row,) = [row for row in operator.status()["servers"] if row["notes"]]
-        assert (row["name"], row["gossip"], row["notes"][0]) == ("web-3", "left", "not in the plan")
-        assert row["haproxy"] != "DRAIN"
+        for attempt in Retry():
+            with attempt:
+                (row,) = [row for row in operator.status()["servers"] if row["notes"]]
+                assert (row["name"], row["gossip"], row["notes"][0]) == ("web-3", "left", "not in the plan")
+                assert row["haproxy"] != "DRAIN"
         assert "there is no change '99'" in operator.run_command("rollback", "99", code=2)

@@ -8,7 +8,7 @@ from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner, met
 from tests.support.agents import free_block
 from tests.support.forked import Forked
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 NOW = 1_700_000_000.0
 SERVER = {
@@ -54,21 +54,31 @@ def test_healthy_server_of_a_failed_agent_is_explained_without_advising_a_comman
         operator = CliRunner(balancer.config, capsys)
         _, host = site.add_hosts(2, DETECTS_FAILURES, application=STATIC)
         site.wait_until_idle()
-        eventually(
-            lambda: "HAProxy runs the desired" in operator.status_text(), TIMEOUT, "the balancer at rest"
-        )
-        at_rest = " ".join(operator.run_command("status").split())
-        assert "web/web-1 added: arrived, reported by web-1" in at_rest
-        assert "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to" in at_rest
+        for attempt in Retry():
+            with attempt:
+                at_rest = " ".join(operator.run_command("status").split())
+                assert "HAProxy runs the desired" in at_rest
+                assert "web/web-1 added: arrived, reported by web-1" in at_rest
+                assert (
+                    "advice: no HTTP check in backend web: in [lb.backend.NAME], set health_check to"
+                    in at_rest
+                )
         assert (balancer.folder / ".lb.control").stat().st_mode & 0o777 == 0o600
 
         assert host.gossip("tags", "--set", "hold.a=deploy failed 1 1 api").returncode == 0
         eventually(lambda: "on web-2, roll back" in operator.status_text(), TIMEOUT, "the failed deploy")
         host.kill_daemon()
-        eventually(lambda: operator.status()["phase"] == "held", TIMEOUT, "the delayed removal")
-        text, response = operator.run_command("status", code=3), operator.status()
-        assert metric(balancer, "gossip_lb_held") == metric(balancer, 'gossip_lb_phase{phase="held"}') == 1
-        assert metric(balancer, 'gossip_lb_servers{haproxy="UP"}') == 2
+        for attempt in Retry():
+            with attempt:
+                text, response = operator.run_command("status", code=3), operator.status()
+                assert response["phase"] == "held"
+                assert "gossip force-leave" in text
+                assert (
+                    metric(balancer, "gossip_lb_held")
+                    == metric(balancer, 'gossip_lb_phase{phase="held"}')
+                    == 1
+                )
+                assert metric(balancer, 'gossip_lb_servers{haproxy="UP"}') == 2
     assert "if the host is gone for good, run: gossip force-leave web-2" in text
     assert "gossip undrain" not in text
     assert response["severity"] == "warning"

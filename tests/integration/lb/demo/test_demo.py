@@ -1,13 +1,9 @@
 """Tests for `gossip-lb demo`: its web server, load generator and log reader, and complete runs."""
 
 import os
-import re
 import signal
 import subprocess
 import sys
-import tempfile
-import time
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -27,10 +23,13 @@ from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
 from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
 from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
-from lb.demo.web import WebServer, serve_until_signal
+from lb.demo.web import serve_until_signal
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
-from tests.support.real_haproxy import HOST, Gate, free_port, web_servers
+from tests.integration.lb.demo.demo_harness import assert_no_process_is_left, demo, folder
+from tests.support.real_haproxy import HOST, Gate, GatedServer, free_port, web_servers
 from tests.support.waiting import eventually_async
+
+__all__ = ["folder"]
 
 
 def quiet() -> Timeline:
@@ -93,14 +92,15 @@ async def test_server_responds_with_its_name_and_supports_keep_alive() -> None:
 
 @pytest.mark.trio
 async def test_stopping_server_finishes_requests_and_closes_idle_connections() -> None:
-    server = WebServer("web-1", delay=0.3)
+    server = GatedServer("web-1", 0.0, gate := Gate())
     async with trio.open_nursery() as nursery:
         port = await nursery.start(partial(server.run, HOST, 0))
         idle = await trio.open_tcp_stream(HOST, port)
         busy = await trio.open_tcp_stream(HOST, port)
         await busy.send_all(make_request(HOST, closes=False))
-        await eventually_async(lambda: len(server._idle) == 1)
+        await eventually_async(lambda: gate.requests and len(server._idle) == 1)
         server.stop()
+        gate.open()
         assert await idle.receive_some(1) == b""
         assert b"Connection: close" in await busy.receive_some(1000)
     with pytest.raises(OSError, match=r"refused|all attempts"):
@@ -476,74 +476,6 @@ def test_screen_shows_members_load_and_events(tmp_path: Path) -> None:
 
 
 # --- the whole ----------------------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def folder() -> Iterator[Path]:
-    """A directory with a short name, for sockets."""
-    with tempfile.TemporaryDirectory(prefix="gd-", dir="/tmp") as name:
-        yield Path(name)
-
-
-def leftovers(folder: Path) -> list[str]:
-    """Return the command lines of the processes that mention the demo's directory."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        try:
-            words = (entry / "cmdline").read_bytes() if entry.name.isdecimal() else b""
-        except OSError:
-            continue
-        if str(folder).encode() in words:
-            found.append(words.decode("utf-8", "replace"))
-    return found
-
-
-def assert_no_process_is_left(folder: Path) -> None:
-    """Wait for short-lived processes, such as a config validation, and fail if any process remains."""
-    deadline = time.monotonic() + 20
-    while found := leftovers(folder):
-        assert time.monotonic() < deadline, found
-        time.sleep(0.05)
-
-
-DEMO_WITHOUT_TIME_LIMITS = """
-import math, sys
-from lb.cli import main
-from lb.demo import cluster, runner, scenario
-cluster.LISTEN_TIMEOUT = runner.SCENARIO_TIMEOUT = scenario.STEP_TIMEOUT = math.inf
-sys.exit(main())
-"""
-"""The demo gives up on a slow machine, and these tests must not depend on the machine's speed."""
-
-
-def demo(folder: Path, *flags: str) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [sys.executable, "-c", DEMO_WITHOUT_TIME_LIMITS, "demo", *flags],
-        env={**os.environ, "TMPDIR": str(folder)},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-    )
-
-
-@pytest.mark.haproxy
-@pytest.mark.timeout(300)
-def test_demo_succeeds(folder: Path) -> None:
-    with demo(folder, "--plain", "--rate", "100") as process:
-        try:
-            out, _ = process.communicate()
-        finally:
-            process.terminate()
-    assert process.returncode == 0, out
-    assert re.search(r"requests +\d{3,} sent, 0 failed", out)
-    assert re.search(r"crash web-3 +DOWN in HAProxy after .* removed after \d", out)
-    assert re.search(r"shut down web-2 +drained after", out)
-    assert re.search(r"deploy web-1 +restarted and back in rotation", out)
-    assert re.findall(r"\S+ is (?:UP|DOWN)", out) == ["web-3 is DOWN"]
-    assert out.startswith("This demo starts")
-    assert "Next: " in out
-    assert_no_process_is_left(folder)
-    assert list(folder.iterdir()) == []
 
 
 @pytest.mark.haproxy

@@ -9,7 +9,7 @@ import pytest
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.agents import OURS
 from tests.support.site import STATIC, TIMEOUT, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 pytestmark = pytest.mark.haproxy
 FAILS_ON_REQUEST = "touch started; for _ in $(seq 3000); do [ -e fail ] && exit 7; sleep 0.05; done"
@@ -62,11 +62,17 @@ def test_advice_names_what_keeps_a_server_out_and_never_overrides_a_deploy(tmp_p
 
         assert "web: release v42 is stopped, because it failed on web-2" in operator.status()["headline"]
         eventually(lambda: "failed: " in other.gossip("status").stdout, TIMEOUT, "the failure at web-1")
-        for text in (operator.status_text(), other.gossip("status").stdout, other.gossip("top").stdout):
-            assert "web: v41 on 1 of 2 hosts, v42 on 1" in text
-            assert "web-2: deploy of web (v42): failed: the command exited with 7" in text
-        assert metric(balancer, 'gossip_lb_release_hosts{backend="web",release="v42"}') == 1
-        assert metric(balancer, 'gossip_lb_backend_stopped_releases{backend="web"}') == 1
+        for attempt in Retry():
+            with attempt:
+                for text in (
+                    operator.status_text(),
+                    other.gossip("status").stdout,
+                    other.gossip("top").stdout,
+                ):
+                    assert "web: v41 on 1 of 2 hosts, v42 on 1" in text
+                    assert "web-2: deploy of web (v42): failed: the command exited with 7" in text
+                assert metric(balancer, 'gossip_lb_release_hosts{backend="web",release="v42"}') == 1
+                assert metric(balancer, 'gossip_lb_backend_stopped_releases{backend="web"}') == 1
 
 
 def test_status_and_deploy_agree_on_the_release_of_a_host_without_servers(tmp_path, capsys):

@@ -8,7 +8,7 @@ import pytest
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.load import Http, Load, Traffic
 from tests.support.site import STATIC, TIMEOUT, Balancer, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 pytestmark = pytest.mark.haproxy
 REQUESTS = [Traffic("GET", 30, Http())]
@@ -31,34 +31,49 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
         bad.fail_requests(1)
         with site.load(REQUESTS):
             wait_for_warning(balancer, 'msg="requests are failing" event=lb.outage backend=web')
-            first_line = operator.run_command("status").splitlines()[0]
-            assert first_line.startswith("CRITICAL: web: ")
-            assert first_line.endswith("% of recent requests failed, at web-2")
-            assert [(row["share"], row["error_ratio"]) for row in operator.status()["servers"]] == [
-                (50, 0),
-                (50, 1),
-            ]
-            assert metric(balancer, 'gossip_lb_backend_failing{backend="web"}') == 1
-            assert metric(balancer, 'gossip_lb_server_error_ratio{backend="web",server="web-2"}') == 1
-            failing = bad.gossip("status", "--format=json")
-            (own,) = json.loads(failing.stdout)["servers"]
-            assert (failing.returncode, own["severity"]) == (3, "critical")
-            assert "gets 50% of the requests; 100% of its recent requests failed" in own["text"]
-            eventually(lambda: operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}, TIMEOUT)
-            assert operator.status()["servers"][1]["detail"] == "not ejected, because ejection is off for it"
-            assert metric(balancer, 'gossip_lb_backend_kept_servers{backend="web",reason="off"}') == 1
+            for attempt in Retry():
+                with attempt:
+                    first_line = operator.run_command("status").splitlines()[0]
+                    assert first_line.startswith("CRITICAL: web: ")
+                    assert first_line.endswith("% of recent requests failed, at web-2")
+                    assert [(row["share"], row["error_ratio"]) for row in operator.status()["servers"]] == [
+                        (50, 0),
+                        (50, 1),
+                    ]
+                    assert metric(balancer, 'gossip_lb_backend_failing{backend="web"}') == 1
+                    assert metric(balancer, 'gossip_lb_server_error_ratio{backend="web",server="web-2"}') == 1
+                    failing = bad.gossip("status", "--format=json")
+                    (own,) = json.loads(failing.stdout)["servers"]
+                    assert (failing.returncode, own["severity"]) == (3, "critical")
+                    assert "gets 50% of the requests; 100% of its recent requests failed" in own["text"]
+            for attempt in Retry():
+                with attempt:
+                    assert operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}
+                    assert (
+                        operator.status()["servers"][1]["detail"]
+                        == "not ejected, because ejection is off for it"
+                    )
+                    assert metric(balancer, 'gossip_lb_backend_kept_servers{backend="web",reason="off"}') == 1
             eventually(lambda: good.gossip("top").stdout.startswith("CRITICAL  web: "), TIMEOUT, "top")
 
             good.signal_application(signal.SIGKILL)
             wait_for_warning(balancer, 'msg="server fails its health check" event=lb.health server=web/web-1')
-            assert "NO SERVER" not in operator.run_command("status", code=3)  # its only server does not work
+            for attempt in Retry():
+                with attempt:
+                    assert "NO SERVER" not in operator.run_command(
+                        "status", code=3
+                    )  # its only server does not work
 
         bad.signal_application(signal.SIGKILL)
         wait_for_warning(balancer, 'msg="backend has no server in rotation" event=lb.outage backend=web')
-        assert operator.run_command("status", code=3).startswith("CRITICAL: web: 0 of 2 servers healthy")
-        assert metric(balancer, 'gossip_lb_backend_healthy_servers{backend="web"}') == 0
-        events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
-        assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
+        for attempt in Retry():
+            with attempt:
+                assert operator.run_command("status", code=3).startswith(
+                    "CRITICAL: web: 0 of 2 servers healthy"
+                )
+                assert metric(balancer, 'gossip_lb_backend_healthy_servers{backend="web"}') == 0
+                events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
+                assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
 
 
 def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tmp_path, capsys):
@@ -81,7 +96,9 @@ def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tm
                 eventually(shows_it, TIMEOUT, active.status)
             active.kill_daemon()
         eventually(lambda: active.servers() == {"web-1": "UP", "web-2": "UP"}, TIMEOUT, "the server's return")
-        assert " web-2 " not in (active.folder / ".lb.state").read_text()
+        for attempt in Retry():
+            with attempt:
+                assert " web-2 " not in (active.folder / ".lb.state").read_text()
 
 
 def test_the_status_is_ok_as_soon_as_a_deploy_has_ended(tmp_path):
@@ -100,7 +117,9 @@ def test_a_service_whose_route_was_removed_raises_no_alarm(tmp_path):
         balancer = site.add_balancer(routes + '"blog.example.com" = "blog"\n')
         site.add_host(application=STATIC)
         site.wait_until_idle()
-        assert balancer.get_json("/v1/lb")["headline"] == "blog: no servers"
+        for attempt in Retry():
+            with attempt:
+                assert balancer.get_json("/v1/lb")["headline"] == "blog: no servers"
         balancer.settings.write_text(routes)
         balancer.daemon.send_signal(signal.SIGHUP)
         eventually(lambda: balancer.get_json("/v1/lb")["severity"] == "ok", TIMEOUT, balancer.status)
@@ -120,8 +139,10 @@ def test_maintenance_page_is_no_error_and_a_tcp_service_has_no_error_rate(tmp_pa
         with site.load(REQUESTS) as load:
             load.wait_for(10)
         assert load.problems.keys() == {"503"}
-        text = operator.run_command("status")
-        assert text.startswith("WARNING: web: in maintenance, no servers\n")
-        assert "backend redis: 1 of 1 server healthy\n  TCP service" in text
-        assert metric(balancer, 'gossip_lb_backend_maintenance{backend="web"}') == 1
-        assert metric(balancer, 'gossip_lb_backend_failing{backend="web"}') == 0
+        for attempt in Retry():
+            with attempt:
+                text = operator.run_command("status")
+                assert text.startswith("WARNING: web: in maintenance, no servers\n")
+                assert "backend redis: 1 of 1 server healthy\n  TCP service" in text
+                assert metric(balancer, 'gossip_lb_backend_maintenance{backend="web"}') == 1
+                assert metric(balancer, 'gossip_lb_backend_failing{backend="web"}') == 0
