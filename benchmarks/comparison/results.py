@@ -28,7 +28,7 @@ class Origin(NamedTuple):
     def here(cls) -> Self:
         """Return the origin for today, the checked-out version and this machine."""
         changed = "and changes" if _git("status", "--porcelain", "--", "gossip", "lb") else ""
-        commit = " ".join(filter(None, (build().partition("+")[0], changed)))
+        commit = " ".join(filter(None, (build(), changed)))
         return cls(time.strftime("%Y-%m-%d", time.gmtime()), commit, machine())
 
     def __str__(self) -> str:
