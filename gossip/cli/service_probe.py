@@ -99,6 +99,11 @@ def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
 
 def listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
     """Return the address and the inode of each socket that listens on `port`."""
+    return [(address, inode) for address, at_port, inode in all_listeners() if at_port == port]
+
+
+def all_listeners() -> list[tuple[IPv4Address | IPv6Address, int, str]]:
+    """Return the address, the port and the inode of each TCP listener in this network namespace."""
     found = []
     for table in ("tcp", "tcp6"):
         with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as lines:
@@ -108,8 +113,7 @@ def listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
                 if fields[3] != _LISTEN:
                     break  # the kernel lists the listeners first, and a busy host has many connections
                 hex_address, _, hex_port = fields[1].partition(":")
-                if int(hex_port, 16) == port:
-                    found.append((_address(hex_address), fields[9]))
+                found.append((_address(hex_address), int(hex_port, 16), fields[9]))
     return found
 
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
@@ -27,14 +28,13 @@ from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
 from gossip.agent.service import PROGRAM, Agent, main, refuse
-from gossip.cli.service_probe import listeners, probe
+from gossip.cli.application_port import ApplicationPorts
 from gossip.drain.holds import ROLE_PREFIX, Target
 from gossip.drain.protocol import ROLE
 from gossip.drain.targets import Endpoint, all_targets, endpoints
 from gossip.errors import ConfigError
 from gossip.host_port import parse_port
 from gossip.run import reports
-from gossip.run.process_table import may_own_socket
 from gossip.settings.duration import Seconds
 
 PR_SET_PDEATHSIG = 1
@@ -51,8 +51,19 @@ NAME_SUFFIX_BYTES = 4
 log = logging.getLogger("gossip.agent")
 
 
+class JoinConditions(NamedTuple):
+    """What the agent waits for before it joins."""
+
+    port_timeout: float
+    """Seconds after which the agent joins although the application does not serve."""
+    needs_address: bool
+    """Whether to wait until this host has an address other than loopback."""
+    needs_accept: bool
+    """Whether the application must accept a connection, because it may be shutting down."""
+
+
 def run_supervised(
-    flags: Mapping[str, object], config_files: Sequence[Path], port_timeout: float, *, needs_address: bool
+    flags: Mapping[str, object], config_files: Sequence[Path], conditions: JoinConditions
 ) -> int:
     """Wait as `wait_until_joinable` does, run the agent, and return its exit code."""
     try:
@@ -62,7 +73,7 @@ def run_supervised(
         return refuse(PROGRAM, error)
     # The readiness notification closes its descriptor, and some reports follow it.
     parent = None if config.ready_fd is None else os.dup(config.ready_fd)
-    wait_until_joinable(config, parent, port_timeout, needs_address=needs_address)
+    wait_until_joinable(config, parent, conditions)
 
     async def supervision(agent: Agent) -> None:
         if "node_name" not in origins:
@@ -90,25 +101,19 @@ async def _warn_without_service(agent: Agent) -> None:
         )
 
 
-def wait_until_joinable(
-    config: AgentConfig, parent: int | None, port_timeout: float, *, needs_address: bool
-) -> None:
-    """Return when the agent may join.
-
-    Args:
-        config: The agent's settings.
-        parent: The descriptor for reports.
-        port_timeout: Seconds after which the agent joins although no port accepts connections.
-        needs_address: Whether to wait until this host has an address other than loopback.
-    """
+def wait_until_joinable(config: AgentConfig, parent: int | None, conditions: JoinConditions) -> None:
+    """Return when the agent may join. `parent` is the descriptor for reports."""
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)  # leave if the parent is killed
     _report(parent, f"{reports.SETTINGS} {config.leave_timeout:f} {config.log_format}")
-    while needs_address and not _has_address():
+    while conditions.needs_address and not _has_address():
         time.sleep(MAX_POLL_INTERVAL / 2)
-    ports = application_ports(config, os.environ, needs_service=port_timeout == math.inf)
-    if ports:
+    found = application_ports(config, os.environ, needs_service=conditions.port_timeout == math.inf)
+    if found:
+        bind = config.bind_endpoint
+        gossip = ("" if bind.host in UNSPECIFIED else bind.host, bind.port)
+        ports = ApplicationPorts(found, gossip, needs_accept=conditions.needs_accept)
         with logging_to_stderr(config.log_format, config.log_level):
-            is_serving = _wait_for_port(ports, port_timeout, warns=True)
+            is_serving = _wait_for_port(ports, conditions.port_timeout, warns=True)
         if is_serving:
             _report(parent, reports.SERVING)
         else:
@@ -135,50 +140,32 @@ def application_ports(
     return list(dict.fromkeys(found))
 
 
-def _wait_for_port(ports: list[Endpoint], timeout: float, *, warns: bool) -> bool:
-    """Return whether one of `ports` has accepted a connection within `timeout` seconds."""
+def _wait_for_port(ports: ApplicationPorts, timeout: float, *, warns: bool) -> bool:
+    """Return whether the application serves one of `ports` within `timeout` seconds."""
     began = time.monotonic()
     loopback_since = math.inf
-    while not any(map(_accepts_connections, ports)):
+    while not ports.is_serving():
         waited = time.monotonic() - began
         if waited >= timeout:
             return False
         if warns:
-            on_loopback = [port for _, port in ports if _is_loopback_only(port)]
+            on_loopback = ports.loopback_only()
             loopback_since = min(loopback_since, waited) if on_loopback else math.inf
             if waited - loopback_since >= LOOPBACK_WARN_AFTER:
                 fields = {"port": on_loopback[0], "remedy": "make the application listen on 0.0.0.0"}
                 log.warning("the application listens only on loopback: waiting to join", extra=fields)
                 warns = False
             elif waited >= CLOSED_WARN_AFTER:
-                fields = {"ports": ",".join(str(port) for _, port in ports), "after": Seconds(waited)}
+                fields = {"ports": ",".join(map(str, ports.numbers)), "after": Seconds(waited)}
                 log.warning("the application's port is closed: waiting to join", extra=fields)
                 warns = False
         time.sleep(min(max(waited * POLL_INTERVAL_SHARE, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
     return True
 
 
-def _report_late_port(ports: list[Endpoint], parent: int | None) -> None:
+def _report_late_port(ports: ApplicationPorts, parent: int | None) -> None:
     _wait_for_port(ports, math.inf, warns=False)
     _report(parent, reports.SERVING)
-
-
-def _accepts_connections(endpoint: Endpoint) -> bool:
-    """Look for a listener first, because a connection without a request shows in the application's log."""
-    host, port = endpoint
-    inodes = []
-    for address, inode in listeners(port):
-        is_reachable = str(address) == host if host else not address.is_loopback
-        if is_reachable or address.is_unspecified:
-            inodes.append(inode)
-    if inodes:  # with host networking, the listener may belong to another container
-        return may_own_socket(os.getppid(), inodes)
-    return bool(host) and not probe(endpoint, "", {}, is_own=True).problem
-
-
-def _is_loopback_only(port: int) -> bool:
-    addresses = [address for address, _ in listeners(port)]
-    return bool(addresses) and all(address.is_loopback for address in addresses)
 
 
 def _has_address() -> bool:

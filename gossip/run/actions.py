@@ -26,12 +26,14 @@ class KillApplication:
 class StartAgent:
     """Start an agent that waits at most `port_timeout` seconds for the application's port before it joins.
 
-    With `needs_address`, the agent also waits until the host has an address.
+    With `needs_address`, the agent also waits until the host has an address. With `needs_accept`, an open
+    port is not enough: the application must accept a connection.
     """
 
-    def __init__(self, port_timeout: float, *, needs_address: bool) -> None:
+    def __init__(self, port_timeout: float, *, needs_address: bool, needs_accept: bool) -> None:
         self.port_timeout = port_timeout
         self.needs_address = needs_address
+        self.needs_accept = needs_accept
 
 
 class SignalAgent:

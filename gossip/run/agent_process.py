@@ -37,6 +37,8 @@ class AgentProcess:
         options = ["--ready-fd", str(REPORT_FD), "--wait-for-port", str(action.port_timeout)]
         if action.needs_address:
             options.append("--wait-for-address")
+        if action.needs_accept:
+            options.append("--wait-for-accept")
         self._reports, report_sink = os.pipe()
         try:
             fcntl.fcntl(self._reports, fcntl.F_SETOWN, os.getpid())

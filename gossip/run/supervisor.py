@@ -12,7 +12,8 @@ A stop begins with a stop signal, or with the application's exit. It has three s
 3. The parent exits when the application has exited.
 
 SIGINT and SIGQUIT do not stop every application: a JVM answers SIGQUIT with a thread dump. If the application
-survives such a signal, the stop is cancelled, and a new agent waits for the port as the first one did.
+survives such a signal, the stop is cancelled. A new agent then waits until the application accepts a
+connection, because an application that shuts down slowly may keep its port open.
 """
 
 from gossip.run.actions import (
@@ -62,6 +63,7 @@ class Supervisor:
         self._is_application_running = True
         self._application_exit_code = 0
         self._is_application_stopping = False
+        self._may_be_stopping = False  # it has survived a signal, and has not accepted a connection since
         self._kill_application_at = NEVER
 
         self._is_agent_running = False
@@ -143,6 +145,7 @@ class Supervisor:
     def handle_serving(self) -> None:
         """Note that a port of the application accepts connections."""
         self._has_served = True
+        self._may_be_stopping = False
 
     def handle_agent_joining(self) -> None:
         """Note that the agent no longer waits, so that it must leave before it exits."""
@@ -198,7 +201,9 @@ class Supervisor:
     def _start_agent(self) -> Action:
         self._start_agent_at = NEVER
         self._is_agent_running = True
-        return StartAgent(self._port_timeout, needs_address=self._has_lost_address)
+        return StartAgent(
+            self._port_timeout, needs_address=self._has_lost_address, needs_accept=self._may_be_stopping
+        )
 
     def _kill_agent(self) -> Action:
         self._forget_agent()
@@ -256,6 +261,7 @@ class Supervisor:
         self._cancel_stop_at = NEVER
         self._stop_signal = None
         self._is_application_stopping = False
+        self._may_be_stopping = True
         self._is_member = False
         self._port_timeout = NEVER
         self._start_agent_at = now

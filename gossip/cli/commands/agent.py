@@ -47,7 +47,9 @@ def _run(
     flags: Mapping[str, object],
     config_files: tuple[Path, ...],
     port_timeout: float | None,
+    *,
     needs_address: bool,
+    needs_accept: bool,
 ) -> int:
     from gossip.agent.process_tuning import import_trio, postpone_collections
 
@@ -57,9 +59,9 @@ def _run(
 
     if port_timeout is None:
         return main(flags, config_files)
-    from gossip.cli.supervised_agent import run_supervised
+    from gossip.cli.supervised_agent import JoinConditions, run_supervised
 
-    return run_supervised(flags, config_files, port_timeout, needs_address=needs_address)
+    return run_supervised(flags, config_files, JoinConditions(port_timeout, needs_address, needs_accept))
 
 
 @documented(
@@ -78,14 +80,16 @@ def _run(
 @click.command(cls=SettingsCommand, settings=_flags, without_flag=_without_flag)
 @config_files_option
 @print_config_option
-@click.option("--wait-for-port", type=float, hidden=True)  # both are for the parent process of `gossip run`
+@click.option("--wait-for-port", type=float, hidden=True)  # these are for the parent process of `gossip run`
 @click.option("--wait-for-address", is_flag=True, hidden=True)
+@click.option("--wait-for-accept", is_flag=True, hidden=True)
 def agent(
     *,
     config_files: tuple[Path, ...],
     print_config: bool,
     wait_for_port: float | None,
     wait_for_address: bool,
+    wait_for_accept: bool,
     **flags: object,
 ) -> int:
     """Run the agent until SIGINT, SIGTERM or 'gossip leave' stops it.
@@ -95,4 +99,9 @@ def agent(
     """
     if print_config:
         return _print_config(flags, config_files)
-    return run_on_linux("gossip agent", lambda: _run(flags, config_files, wait_for_port, wait_for_address))
+    return run_on_linux(
+        "gossip agent",
+        lambda: _run(
+            flags, config_files, wait_for_port, needs_address=wait_for_address, needs_accept=wait_for_accept
+        ),
+    )

@@ -126,7 +126,7 @@ def test_piped_server_of_another_user_keeps_its_output_until_it_exits(parent, sc
 
 
 def test_server_under_a_shell_rejoins_after_a_thread_dump_and_can_still_be_stopped(parent):
-    script = f"{shlex.join(parent.server('stubborn'))}; echo next"
+    script = f"{shlex.join(parent.server('stubborn', 'accepting'))}; echo next"
     parent.start("sh", "-c", script, entrypoint=run_with("SURVIVAL_TIME = 0"))
     parent.wait_for_agent()
     parent.signal(signal.SIGQUIT)

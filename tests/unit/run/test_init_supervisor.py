@@ -98,7 +98,7 @@ def test_stop_cancels_the_restart_of_the_application(serving):
 def test_agent_that_keeps_failing_stops_the_container_with_its_exit_code(starting, code, exits):
     for _ in range(exits - 1):
         starting.exit_agent(code)
-        assert starting.wait(1) == [(StartAgent, 10.0, False)]
+        assert starting.wait(1) == [(StartAgent, 10.0, False, False)]
     assert starting.exit_agent(code) == [(StopApplication, SIGTERM)]
     assert starting.messages[-1].endswith("stopping the container")
     assert starting.exit_application(TERMINATED) == [(Exit, code)]
@@ -107,5 +107,5 @@ def test_agent_that_keeps_failing_stops_the_container_with_its_exit_code(startin
 def test_lost_address_is_not_a_failure(serving):
     for _ in range(10):
         serving.exit_agent(ADDRESS_LOST)
-        assert serving.wait(1) == [(StartAgent, 0.0, True)]
+        assert serving.wait(1) == [(StartAgent, 0.0, True, False)]
         serving.join()

@@ -91,10 +91,22 @@ def test_application_that_survives_its_signal_rejoins_every_time(serving, number
         assert serving.exit_agent(AGENT_LEFT) == [(StopApplication, number)]
         assert serving.signal(number) == [(SignalApplication, number)]
         assert serving.wait(SURVIVAL_TIME - 1) == []
-        assert serving.wait(1) == [(StartAgent, NEVER, False)]
+        assert serving.wait(1) == [(StartAgent, NEVER, False, True)]
         assert serving.join() == []
         assert serving.supervisor.is_healthy
     assert serving.messages == ["the application survived the signal: rejoining if its port is open"] * 2
+
+
+def test_restarted_agent_needs_an_accepted_connection_only_until_the_survivor_has_served(serving):
+    serving.signal(SIGQUIT)
+    serving.exit_agent(AGENT_LEFT)
+    serving.wait(SURVIVAL_TIME)
+    serving.exit_agent(KILLED)
+    serving.wait_for_timer()
+    serving.join()
+    serving.exit_agent(KILLED)
+    serving.wait_for_timer()
+    assert [start.needs_accept for start in serving.performed(StartAgent)] == [False, True, True, False]
 
 
 def test_slow_shutdown_with_a_closed_port_ends_without_a_second_drain(serving):
@@ -130,7 +142,7 @@ def test_killed_agent_is_restarted_only_when_it_fits_into_memory(serving):
     assert serving.wait(600) == []
     assert serving.messages == ["the agent was killed: restarting it when memory is free"]
     serving.supervisor.handle_free_memory(AGENT_MEMORY)
-    assert serving.wait(MEMORY_POLL_INTERVAL) == [(StartAgent, 0.0, False)]
+    assert serving.wait(MEMORY_POLL_INTERVAL) == [(StartAgent, 0.0, False, False)]
 
 
 def test_low_memory_delays_neither_an_agent_that_exited_by_itself_nor_a_stop(serving):
@@ -175,7 +187,7 @@ def test_stop_waits_for_an_agent_that_is_joining(starting):
 
 def test_stop_starts_a_dead_agent_for_the_drain(serving):
     serving.exit_agent(KILLED)
-    assert serving.signal(SIGTERM) == [(StartAgent, 0.0, False)]
+    assert serving.signal(SIGTERM) == [(StartAgent, 0.0, False, False)]
     assert serving.join() == [(SignalAgent, SIGTERM)]
 
 
@@ -202,7 +214,7 @@ def test_agent_is_not_restarted_after_gossip_leave(serving):
 
 def test_agent_that_lost_its_address_waits_for_a_new_one_and_does_not_delay_a_stop(serving):
     serving.exit_agent(ADDRESS_LOST)
-    assert serving.wait(0) == [(StartAgent, 0.0, True)]
+    assert serving.wait(0) == [(StartAgent, 0.0, True, False)]
     assert serving.signal(SIGTERM) == [(KillAgent,), (StopApplication, SIGTERM)]
 
 
@@ -218,7 +230,7 @@ def test_invalid_settings_stop_the_application_with_its_stop_signal_and_exit_wit
 def test_settings_that_become_invalid_later_do_not_stop_the_application(serving):
     restart_delay(serving, KILLED)
     assert serving.exit_agent(INVALID_SETTINGS) == []
-    assert serving.wait_for_timer() == [(StartAgent, 0.0, False)]
+    assert serving.wait_for_timer() == [(StartAgent, 0.0, False, False)]
 
 
 def test_container_is_healthy_from_the_agents_readiness_until_the_stop(starting):
