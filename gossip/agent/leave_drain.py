@@ -55,6 +55,10 @@ QUERY_TIMEOUT = 5.5
 """Seconds in which a load balancer must respond. A backend's last server waits no longer for a successor."""
 RESTART_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
+TIMEOUT_REMEDY = (
+    "the drain has used all of leave_timeout: in a container, raise stop_grace_period (default: 10s), "
+    "so that the application has time to stop before Docker kills it"
+)
 
 log = logging.getLogger("gossip.agent")
 
@@ -105,6 +109,8 @@ class LeaveDrain:
         if self._pending or self._busy:
             silent, busy = sorted(self._pending - self._busy), sorted(self._busy)
             extra = {"silent": ",".join(silent), "busy": ",".join(busy), "after": after}
+            if trio.current_time() >= self.deadline:
+                extra["remedy"] = TIMEOUT_REMEDY
             log.warning("leaving while load balancers use this server", extra=extra)
         else:
             log.info("drained by the load balancers", extra={"balancers": asked, "after": after})

@@ -114,7 +114,9 @@ async def test_unfinished_requests_get_the_whole_timeout_and_are_reported(autoju
     async with running("web", "127.1.40.10") as web, running("lb", "127.1.40.11", tags=TAGGED) as lb:
         respond_with(lb, *[CUT + b" 3"] * 10)
         assert await leave(web, lb) == pytest.approx(LEAVE_TIMEOUT)
-    assert logged(caplog)["leaving while load balancers use this server"].busy == "lb"
+    warning = logged(caplog)["leaving while load balancers use this server"]
+    assert warning.busy == "lb"
+    assert "stop_grace_period" in warning.remedy
 
 
 async def test_longer_leave_timeout_waits_for_requests_beyond_the_default(autojump_clock, caplog):
