@@ -13,7 +13,8 @@ services:
     secrets: [gossip_key] # readable by every user in the container; set uid and mode as below to prevent that
     environment:
       GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # images before 0.4 do not use the secret by default
-      GOSSIP_SERVICES: ${SERVICES:-web=8000}
+      GOSSIP_SERVICE: ${SERVICES:-} # overrides the image's GOSSIP_SERVICES, unless it is empty
+      DEFAULT_GOSSIP_SERVICES: web=8000 # if neither names a service
     # A new task has three tries to get into rotation, 90 s in all. After one success, only its port is checked.
     healthcheck:
       test: [CMD, /opt/gossip/bin/gossip, ready, --remember, --wait, 20s, --soak, 10s]
@@ -31,7 +32,7 @@ services:
   # worker: # without *member, because no agent responds here
   #   image: ${WEB_IMAGE}
   #   command: [python3, app.py, worker]
-  #   environment: {GOSSIP_SERVICES: "${SERVICES}"} # the agent waits for this port, so it never joins
+  #   environment: {GOSSIP_SERVICE: "${SERVICES:-}"} # the agent waits for the service's port, so it never joins
   #   networks: [gossip]
 
   haproxy:

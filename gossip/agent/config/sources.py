@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
-from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults
+from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults, image_environment
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
 from gossip.agent.state.tags_file import read_tags_file
@@ -81,7 +81,7 @@ def explained_config(
     config, origins = merge(AgentConfig, sources)
     if IS_IN_IMAGE:
         has_key_file = os.path.lexists(SECRET_KEY_FILE)  # a dangling link must fail like an unreadable file
-        defaults = image_defaults(_with_all_tags(config), sources, has_key_file=has_key_file)
+        defaults = image_defaults(_with_all_tags(config), sources, environ, has_key_file=has_key_file)
         config, origins = merge(AgentConfig, [defaults, *sources])
     return Merged(_resolve(config, environ), origins)
 
@@ -137,10 +137,11 @@ def agent_sources(
     if not config_files:
         default = default_file(environ, DEFAULT_FILE_NAME) if embedded is None else None
         config_files = [path] if (path := named_file(environ, CONFIG_FILE) or default) else []
+    variables = image_environment(environ) if IS_IN_IMAGE else environ
     return [
         *(embedded or ()),
         *read_config_files(AgentConfig, [Path(file) for file in config_files]),
-        environment_source(AgentConfig, environ, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
+        environment_source(AgentConfig, variables, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
         flag_source(AgentConfig, overrides),
     ]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.agent.config.image_defaults import image_defaults
+from gossip.agent.config.image_defaults import image_defaults, image_environment
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import agent_sources, load_config
 from gossip.settings.merge import merge
@@ -11,8 +11,9 @@ SERVICE = {"GOSSIP_SERVICES": "web=8000"}
 
 
 def in_image(variables, *, has_key_file=False):
+    variables = image_environment(variables)
     sources = agent_sources({}, (), variables)
-    defaults = image_defaults(load_config(environ=variables), sources, has_key_file=has_key_file)
+    defaults = image_defaults(load_config(environ=variables), sources, variables, has_key_file=has_key_file)
     return merge(AgentConfig, [defaults, *sources]).config
 
 
@@ -43,6 +44,22 @@ def test_other_configurations_keep_their_seeds_and_interval(variables):
     config, outside = in_image(variables), load_config(environ=variables)
     assert config.retry_join == outside.retry_join
     assert config.retry_interval == outside.retry_interval
+
+
+@pytest.mark.parametrize(
+    ("of_image", "of_stack", "services"),
+    [
+        ({}, "", {"web": "8000"}),
+        ({}, "shop=81", {"shop": "81"}),
+        ({"GOSSIP_SERVICES": "blog=82"}, "", {"blog": "82"}),
+        ({"GOSSIP_SERVICES": "blog=82"}, "shop=81", {"shop": "81"}),
+        ({"GOSSIP_TAGS": "role=backend,port=83"}, "", {}),
+    ],
+)
+def test_service_of_a_stack_overrides_the_images_and_its_default_yields(of_image, of_stack, services):
+    config = in_image(of_image | {"GOSSIP_SERVICE": of_stack, "DEFAULT_GOSSIP_SERVICES": "web=8000"})
+    assert config.services == services
+    assert config.retry_join == ("gossip",)
 
 
 def test_secret_is_the_key_only_if_it_exists():
