@@ -203,6 +203,12 @@ def test_service_that_cannot_be_updated_is_refused_before_any_change(
             site.use_plugin(request.getfixturevalue("compose_v2"))
         site.compose("up", "-d", "web")
         before = site.container("web").id
+        as_root = ("exec", "-u", "0", before)
+        docker(*as_root, "mkdir", "/up loads/2026")
+        configure()
+        with pytest.raises(EngineError, match="not ready: the agent does not respond"):  # no file is lost
+            site.update("web", "--wait", "0s")
+        docker(*as_root, "touch", "/up loads/2026/.photo")
         for settings, reason in [
             ({"network_mode": "host"}, "'network_mode: host'"),
             ({"network_mode": "service:other"}, "'network_mode: service:other'"),
