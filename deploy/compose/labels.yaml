@@ -1,5 +1,5 @@
 # One agent advertises every container that has the label gossip.service. The images need no changes:
-#   docker compose -f deploy/compose/labels.yaml up --build --scale web=3        then http://127.0.0.1:8080
+#   docker compose -f compose.labels.yaml up --build --scale web=3        then http://127.0.0.1:8080
 x-member: &member
   restart: unless-stopped
   networks: {default: {aliases: [gossip]}} # where members look for others

@@ -1,5 +1,5 @@
 # The agent runs as a sidecar container, next to a web server whose image does not include the agent:
-#   docker compose -f deploy/compose/sidecar.yaml up --build
+#   docker compose -f compose.sidecar.yaml up --build        in the root of the repository
 # The agent shares the web server's network namespace. Each web server therefore needs its own pair of
 # services, and --scale does not work.
 x-hardened: &hardened
@@ -39,6 +39,10 @@ services:
     ports: ["127.0.0.1:${HTTP_PORT:-8080}:8080"]
     volumes: ["haproxy:/run/haproxy"]
     secrets: [gossip_key]
+
+  agent: # only for compose.sidecar.yaml: Compose 1.29 cannot extend a service that depends on another one
+    <<: *agent
+    deploy: {replicas: 0}
 
   web-1: *web
   web-1-agent:

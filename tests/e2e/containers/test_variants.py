@@ -15,9 +15,9 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
-SIDECAR = "deploy/compose/sidecar.yaml"
-LABELS = "deploy/compose/labels.yaml"
-TWO = ("compose.yaml", "deploy/compose/two-haproxy.yaml")
+SIDECAR = "compose.sidecar.yaml"
+LABELS = "compose.labels.yaml"
+TWO = ("compose.yaml", "compose.two-haproxy.yaml")
 
 
 @pytest.fixture(scope="session")
