@@ -114,16 +114,20 @@ $(VENV)/ready: requirements/dev.lock pyproject.toml
 $(BIN)/uv: $(VENV)/ready
 	$(BIN)/pip install -q uv
 
+# The locked versions must install on every supported Python, whichever Python resolves them.
+OLDEST_PYTHON = $(shell sed -n 's/^requires-python = ">=\(.*\)"/\1/p' pyproject.toml)
+RESOLVE = $(BIN)/uv pip compile -q --python-version $(OLDEST_PYTHON) --generate-hashes --no-header --no-annotate
+
 lock: $(BIN)/uv  ## resolve the lock files anew from pyproject.toml
-	$(BIN)/uv pip compile -q --upgrade --extra lb --extra mdns --extra pretty --group dev --generate-hashes --no-header --no-annotate pyproject.toml -o requirements/dev.lock
+	$(RESOLVE) --upgrade --extra lb --extra mdns --extra pretty --group dev pyproject.toml -o requirements/dev.lock
 	micromamba create -q --dry-run --json -p build/none --no-deps --override-channels -c conda-forge --platform linux-64 \
-	  python=3.11 openssl libffi libzlib bzip2 liblzma libexpat libuuid | $(BIN)/python -c 'import json, sys; \
+	  python=$(OLDEST_PYTHON) openssl libffi libzlib bzip2 liblzma libexpat libuuid | $(BIN)/python -c 'import json, sys; \
 	  print("@EXPLICIT", *(x["url"] + "#" + x["sha256"] for x in json.load(sys.stdin)["actions"]["LINK"]), sep="\n")' \
 	  >deploy/package/interpreter.lock
-	$(BIN)/uv pip compile -q --extra lb -c requirements/dev.lock --generate-hashes --no-header --no-annotate pyproject.toml -o images/requirements.lock
-	$(BIN)/uv pip compile -q --upgrade --group page -c requirements/dev.lock --generate-hashes --no-header --no-annotate -o requirements/page.lock
-	$(BIN)/uv pip compile -q --upgrade --group bench -c requirements/dev.lock --generate-hashes --no-header --no-annotate -o requirements/bench.lock
-	$(BIN)/uv pip compile -q --upgrade --group fuzz -c requirements/dev.lock --generate-hashes --no-header --no-annotate -o requirements/fuzz.lock
+	$(RESOLVE) --extra lb -c requirements/dev.lock pyproject.toml -o images/requirements.lock
+	$(RESOLVE) --upgrade --group page -c requirements/dev.lock -o requirements/page.lock
+	$(RESOLVE) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock
+	$(RESOLVE) --upgrade --group fuzz -c requirements/dev.lock -o requirements/fuzz.lock
 
 clean:  ## remove what the targets above made
 	rm -rf $(VENV) .haproxy .peers .python .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build

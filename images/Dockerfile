@@ -15,6 +15,7 @@ FROM tools AS runtime
 COPY images/runtime images/requirements.lock deploy/package/bytecode.py deploy/package/pruning.py /tmp/build/
 RUN python3 -X no_debug_ranges /tmp/build/build.py
 
+# The final images copy every file through this stage, which replaces the modes of the checkout's umask.
 FROM tools AS sources
 COPY . /tmp/source
 RUN cd /tmp/source \
@@ -22,7 +23,7 @@ RUN cd /tmp/source \
  && mv /tmp/version.txt gossip/ && mv LICENSE gossip/ \
  && mkdir -p /opt/gossip/lib && mv gossip lb /opt/gossip/lib/ \
  && python3 -X no_debug_ranges deploy/package/bytecode.py --unchecked /opt/gossip/lib \
- && chmod -R u=rwX,go=rX /opt/gossip
+ && chmod -R u=rwX,go=rX /opt/gossip images
 
 # The agent alone: for use as a sidecar, and the source of /opt/gossip for other images. The base image's
 # shell and Python are for event handlers.
@@ -39,7 +40,7 @@ FROM ${PYTHON_BASE} AS web
 RUN python3 -c 'import http.server, json' && chmod 1777 /run
 COPY --from=runtime /opt/gossip /opt/gossip
 COPY --from=sources /opt/gossip /opt/gossip
-COPY images/web /srv/app
+COPY --from=sources /tmp/source/images/web /srv/app
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PORT=8000 \
     GOSSIP_TAGS=role=backend,port=8000 GOSSIP_RETRY_JOIN=gossip GOSSIP_RETRY_INTERVAL=1s
 USER 1000:1000
@@ -66,7 +67,7 @@ RUN find /opt/gossip -name '*.pyc' -delete && python3 -X no_debug_ranges /tmp/bu
 # HAProxy with gossip-lb, under s6. Both use Debian's libraries, so gossip-lb runs on Debian's Python.
 FROM haproxy-packages AS haproxy
 COPY --from=haproxy-libraries /opt/gossip /opt/gossip
-COPY images/haproxy /opt/gossip
+COPY --from=sources /tmp/source/images/haproxy /opt/gossip
 COPY --from=haproxy-sources /opt/gossip /opt/gossip
 ENV PATH=/opt/gossip/bin:$PATH PYTHONDONTWRITEBYTECODE=1 TMPDIR=/run \
     GOSSIP_LB_CONFIG_PATH=/run/haproxy/haproxy.cfg GOSSIP_LB_LISTEN=:8080 GOSSIP_LB_MIN_RELOAD_INTERVAL=1s \
