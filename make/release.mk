@@ -1,11 +1,16 @@
 # The files of a release, which RELEASING.md describes. The Makefile includes this file.
 
-.PHONY: release committed check-workflows
+.PHONY: compat release committed check-workflows
 
 RELEASE = $(shell $(PYTHON) -c 'from gossip.version import RELEASE; print(RELEASE)')
 RELEASE_DIR := dist/release
 RELEASE_IMAGES := agent haproxy
 BUILD_FLAGS ?= --pull --no-cache
+
+LAST_RELEASE := 6cbb2d8e
+
+compat: $(VENV)/ready system-peers  ## the last release's own tests against this checkout; ARGS="-k compose" selects tests
+	$(BIN)/python -m tests.compat.previous_release $(LAST_RELEASE) $(ARGS)
 
 release: committed $(BIN)/uv $(SUPPORTED_PACKAGES)  ## wheel, source archive, packages, images and checksums, in dist/release/
 	rm -rf $(RELEASE_DIR)

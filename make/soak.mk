@@ -18,9 +18,7 @@ soak-processes:
 soak-computing:
 	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
 
-LAST_RELEASE := 6cbb2d8
-
-build/released/dist:
+build/released/dist: make/release.mk
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
 	$(MAKE) -C $(@D) package
 

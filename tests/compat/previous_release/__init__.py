@@ -1,0 +1,1 @@
+"""``make compat``: the previous release's own tests, run against this checkout."""
