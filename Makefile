@@ -10,7 +10,6 @@ export PYTHONDONTWRITEBYTECODE =
 
 # With REQUIRE=--require-programs, a test whose program is missing fails instead of being skipped.
 PYTEST = $(BIN)/python -m pytest -q $(REQUIRE)
-# Most tests wait for other processes, so there are more workers than cores.
 BY_FILE := --dist loadfile --no-loadscope-reorder
 TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 
@@ -52,7 +51,7 @@ run-unit-tests: $(VENV)/ready
 ONLY_SYSTEM := tests/e2e/containers tests/e2e/dashboard tests/e2e/https tests/fuzz tests/project/deploy/test_manifests.py
 
 run-tests: $(VENV)/compiled peers
-	$(PYTEST) $(BY_FILE) -n 6 --isolate -m 'not (system or soak)' $(ONLY_SYSTEM:%=--ignore %)
+	$(PYTEST) $(BY_FILE) -n auto --isolate -m 'not (system or soak)' $(ONLY_SYSTEM:%=--ignore %)
 
 # Without this step, each worker would compile the same modules, which takes longer than importing them.
 $(VENV)/compiled: $(VENV)/ready
