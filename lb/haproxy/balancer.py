@@ -88,10 +88,16 @@ class HAProxyBalancer:
     def _pass_holds_on(self) -> None:
         held = self._held
         disabled = held.servers - {each for each in held.fallbacks if self._checks_fallbacks(each.backend)}
+        # A drain lets clients with a session through. Other servers stay drained, so that their checks go on.
+        disabled |= {each for each in held.unresponsive if self._has_sessions(each.backend)}
         when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
         self._target.admin_states.disable(
             _names(disabled), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
         )
+
+    def _has_sessions(self, backend: str) -> bool:
+        proxy = self._config.proxies.get(backend) if self._config else None
+        return proxy is not None and has_persistence(proxy)
 
     def _checks_fallbacks(self, backend: str) -> bool:
         """Return whether the fallbacks of `backend` are only drained, so that their health checks go on.

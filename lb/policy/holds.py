@@ -14,6 +14,7 @@ class HeldServers(NamedTuple):
     stopping: frozenset[Server] = frozenset()  # those that a deploy stops now, whatever requests they have
     unknown: frozenset[Server] = frozenset()  # gossip has not mentioned their members since the start
     fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
+    unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
 
 
 def holds_by_server(member: MemberState) -> dict[ServerKey, tuple[Hold, ...]]:

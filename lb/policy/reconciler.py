@@ -241,6 +241,7 @@ class Reconciler:
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
             self.plan.select(unseen),
             self.plan.select(self._servers.fallbacks),
+            self.plan.select({key for key, cause in self.draining.items() if cause is Cause.UNRESPONSIVE}),
         )
 
     @property

@@ -69,7 +69,7 @@ class CheckState(Enum):
     PENDING = auto()  # its first check has not finished
     PASSED = auto()
     REFUSED = auto()  # the host refuses connections, so the process is gone
-    UNREACHABLE = auto()  # the connection timed out
+    UNREACHABLE = auto()  # the connection timed out, or there is no route to the host
     SLOW = auto()  # the server accepted the connection, and did not respond in time
     FAILED = auto()  # any other failure, such as a wrong HTTP status
 

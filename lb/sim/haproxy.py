@@ -1,7 +1,7 @@
 """A model of HAProxy on virtual time. It covers only what affects requests, with measured timings.
 
-Each worker has its own servers. Runtime API commands add, move, drain and remove them. Health checks and
-failed connections mark them UP or DOWN.
+Each worker has its own servers. Runtime API commands add, move, drain and remove them. Health checks mark
+them UP or DOWN. A failed connection starts a check.
 
 A reload starts a new worker from the configuration, without any drains or health check results. The old
 worker finishes its requests and stops its health checks. A restart aborts all requests. The constants match
@@ -40,14 +40,15 @@ if TYPE_CHECKING:
     from lb.policy.plan import Plan, Server, ServerKey
     from lb.sim.servers import SocketAddress
 
-INTER, FASTINTER, FALL, RISE = 0.5, 0.1, 2, 1
-CHECK_TIMEOUT = 0.3
-CONNECT_TIMEOUT = 0.5
-ERROR_LIMIT = 3
+INTER, FASTINTER, DOWNINTER, FALL, RISE = 2.0, 0.05, 0.5, 5, 1
+CHECK_TIMEOUT = 2.0
+CONNECT_TIMEOUT = 4.0
+MAX_SPREAD = 0.01
+"""Seconds within which a new worker starts the first check of each server."""
 RETRIES = 3
 TURNAROUND = 1.0
 """Seconds before a retry on the same server. A retry on another server is immediate."""
-KEEPALIVE_TIMEOUT = 2.5
+KEEPALIVE_TIMEOUT = 20.0
 """Seconds after which keepalive probes close a connection to an unresponsive host."""
 DRAIN_DELAY = 0.005
 """Seconds until a drain takes effect."""
@@ -119,11 +120,10 @@ class WorkerServer:
 
     __slots__ = (
         "changed_at",
+        "check_at",
         "check_state",
-        "errors",
         "health",
         "in_flight",
-        "is_checking",
         "is_disabled",
         "is_drained",
         "is_unchecked",
@@ -144,11 +144,10 @@ class WorkerServer:
         self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
         self.is_drained = False
         self.is_disabled = False  # in maintenance
-        self.is_checking = False
         self.check_state = CheckState.PENDING
         self.health = Health.UNKNOWN if is_up else Health.DOWN
         self.streak = 0  # consecutive checks that contradict `is_up`
-        self.errors = 0  # consecutive failed connections
+        self.check_at = inf  # when the next check begins; infinity during a check
         self.in_flight = 0
         self.outcomes = Counter[Outcome]()  # of the attempts that have ended
         self.retried = 0  # failed attempts that were followed by another one
@@ -162,6 +161,11 @@ class WorkerServer:
     def gets_requests(self) -> bool:
         """Whether the server is in rotation."""
         return self.is_up and not self.is_drained
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether a health check is in progress."""
+        return self.check_at == inf
 
     def end_attempt(self, outcome: Outcome) -> None:
         """Count an attempt that is no longer in flight."""
@@ -177,7 +181,7 @@ class WorkerServer:
         """Stop all requests and health checks."""
         self.is_disabled = self.is_drained = True
         self.is_up = self.is_unchecked = False
-        self.streak = self.errors = 0
+        self.streak = 0
         self.health = self.health if self.health.is_down else Health.UNKNOWN
 
     def end_maintenance(self, *, is_up: bool) -> None:
@@ -192,22 +196,22 @@ class WorkerServer:
         self.streak = self.streak + 1 if contradicts else 0
         if contradicts and (self.is_unchecked or self.streak >= (FALL if self.is_up else RISE)):
             self.is_up = not self.is_up
-            self.streak = self.errors = 0
+            self.streak = 0
         self.is_unchecked = False
         self._update_health(failure)
 
-    def record_connect_failure(self, failure: ConnectFailure) -> None:
-        """Record a failed connection. `ERROR_LIMIT` consecutive failures mark the server DOWN."""
-        self.errors += 1
-        if self.errors >= ERROR_LIMIT and self.is_up:
-            self.is_up, self.streak, self.errors = False, 0, 0
-            self._update_health(failure)
-
     def _update_health(self, failure: ConnectFailure | None) -> None:
-        if self.is_up:
+        if self.is_up and failure is not ConnectFailure.SILENT:
             self.health = Health.UP
         elif failure is not None:
             self.health = Health.REFUSED if failure is ConnectFailure.REFUSED else Health.DOWN
+
+    @property
+    def check_delay(self) -> float:
+        """The seconds from the end of a check to the start of the next."""
+        if self.streak:
+            return FASTINTER
+        return INTER if self.is_up else DOWNINTER
 
     @property
     def reported_health(self) -> Health:
@@ -384,7 +388,7 @@ class SimulatedHAProxy:
                 )
                 if key in self._disabled:
                     worker_server.begin_maintenance()
-                self._check(worker, key, worker_server)
+                self._check_after(0.0, worker, worker_server)
 
     def _drain(self, keys: frozenset[ServerKey]) -> None:
         if self._worker is None:
@@ -438,40 +442,39 @@ class SimulatedHAProxy:
         for key, worker_server in worker.servers.items():
             if key in self._disabled:
                 worker_server.begin_maintenance()
-            first = self._schedule.now + INTER * self._rng.random()
-            self._schedule.at(first, partial(self._check, worker, key, worker_server))
+            self._check_after(MAX_SPREAD * self._rng.random(), worker, worker_server)
         self.on_worker()
 
     # --- checks
 
-    def _check(self, worker: SimulatedWorker, key: ServerKey, worker_server: WorkerServer) -> None:
-        if worker is self._worker and worker.servers.get(key) is worker_server:
-            now = self._schedule.now
-            worker_server.note_state(now)
-            if worker_server.is_disabled:
-                self._schedule.at(now + INTER, partial(self._check, worker, key, worker_server))
-                return
-            found = self._connect(worker_server.address)
-            worker_server.is_checking = True
-            if isinstance(found, ServerProcess) and not found.passes_check:
-                found = ConnectFailure.UNHEALTHY
-            if isinstance(found, ServerProcess):
-                self.passed_check_at[worker_server.address] = now
-            wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
-            self._schedule.at(now + wait, partial(self._checked, worker, key, worker_server, found))
+    def _check_after(self, delay: float, worker: SimulatedWorker, server: WorkerServer) -> None:
+        """Start the next check after `delay`, in place of the check that was scheduled."""
+        server.check_at = at = self._schedule.now + delay
+        self._schedule.at(at, partial(self._check, worker, server, at))
+
+    def _check(self, worker: SimulatedWorker, server: WorkerServer, at: float) -> None:
+        is_current = worker is self._worker and worker.servers.get(server.line.key) is server
+        if not is_current or server.check_at != at:
+            return
+        server.note_state(at)
+        if server.is_disabled:
+            self._check_after(DOWNINTER, worker, server)
+            return
+        found = self._connect(server.address)
+        server.check_at = inf
+        if isinstance(found, ServerProcess) and not found.passes_check:
+            found = ConnectFailure.UNHEALTHY
+        if isinstance(found, ServerProcess):
+            self.passed_check_at[server.address] = at
+        wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
+        self._schedule.at(at + wait, partial(self._checked, worker, server, found))
 
     def _checked(
-        self,
-        worker: SimulatedWorker,
-        key: ServerKey,
-        worker_server: WorkerServer,
-        found: ServerProcess | ConnectFailure,
+        self, worker: SimulatedWorker, server: WorkerServer, found: ServerProcess | ConnectFailure
     ) -> None:
-        worker_server.is_checking = False
-        if not worker_server.is_disabled:
-            worker_server.record_check(found if isinstance(found, ConnectFailure) else None)
-        delay = FASTINTER if worker_server.streak else INTER
-        self._schedule.at(self._schedule.now + delay, partial(self._check, worker, key, worker_server))
+        if not server.is_disabled:
+            server.record_check(found if isinstance(found, ConnectFailure) else None)
+        self._check_after(server.check_delay, worker, server)
 
     # --- requests
 
@@ -511,7 +514,7 @@ class SimulatedHAProxy:
         address, now = server.address, self._schedule.now
         process = self._connect(address)
         if isinstance(process, ServerProcess):
-            server.errors, request.process = 0, process
+            request.process = process
             request.sent_to = server.line
             request.is_stray = not worker.has_drains
             process.on_death[request] = partial(self._lost, request, worker, server, request.tries)
@@ -523,17 +526,12 @@ class SimulatedHAProxy:
             self._schedule.at(ends_at, finish)
         else:
             wait = CONNECT_TIMEOUT if process is ConnectFailure.SILENT else 0.0
-            self._schedule.at(now + wait, partial(self._refused, request, worker, server, process))
+            self._schedule.at(now + wait, partial(self._refused, request, worker, server))
 
-    def _refused(
-        self,
-        request: SimulatedRequest,
-        worker: SimulatedWorker,
-        server: WorkerServer,
-        failure: ConnectFailure,
-    ) -> None:
+    def _refused(self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer) -> None:
         server.end_attempt(Outcome.NO_CONNECTION)
-        server.record_connect_failure(failure)
+        if not server.is_checking and server.check_at > self._schedule.now + FASTINTER:
+            self._check_after(FASTINTER, worker, server)
         self._retry(request, worker, server, "503: no connection")
 
     def _finish(

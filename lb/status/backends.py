@@ -33,7 +33,7 @@ Otherwise, an error rate near the threshold would change the severity every few 
 """
 SHARED_CAUSE = "all servers fail alike, so the cause is probably shared"
 KEPT_BECAUSE = {
-    Kept.OFF: "ejection is off for it",
+    Kept.OFF: "ejection is off; if the backend can spare a host, set eject = true in [lb.backend.NAME]",
     Kept.AFFINITY: "clients are tied to it, and it may still serve some of them",
     Kept.WARMING_UP: "it is new, and may be warming up",
     Kept.OVERLOAD: "the other servers cannot carry its load",

@@ -44,7 +44,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_check: str | None = None
     lines: tuple[str, ...] = ()
     max_unavailable: int | str | None = None
-    eject: bool | None = None  # by default whether gossip-lb generates the backend
+    eject: bool | None = None  # whether a failing server is ejected; off by default
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""

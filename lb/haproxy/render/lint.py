@@ -1,5 +1,6 @@
 """Notes for the operator about a configuration: what gossip-lb adds, and what should be improved."""
 
+import re
 from collections.abc import Iterable, Iterator
 
 from gossip.errors import ConfigError
@@ -9,9 +10,9 @@ from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
-from lb.haproxy.render.resilience_defaults import has_application_check
 from lb.policy.plan import Plan
 
+_APPLICATION_CHECK = re.compile(r"(http|tcp|external)-check .*|option \S+(chk|-check)")
 _OTHER_CHECKS = frozenset(("agent-check", "layer7", "no-check"))
 """Server keywords which show that the operator has chosen another way to detect unhealthy servers."""
 _ANY_PAGE = "a page that every healthy server answers with 200"
@@ -61,7 +62,9 @@ def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
 
 def _has_only_tcp_check(proxy: Proxy) -> bool:
     has_other_check = not _OTHER_CHECKS.isdisjoint(proxy.default_options)
-    return proxy.is_http and not has_application_check(proxy) and not has_other_check
+    starts = (" ".join(line.words[:2]) for line in proxy.effective_lines)
+    has_application_check = any(map(_APPLICATION_CHECK.fullmatch, starts))
+    return proxy.is_http and not has_application_check and not has_other_check
 
 
 def _backend_notes(renderer: ManagedBlockRenderer, name: str) -> Iterator[str]:

@@ -12,8 +12,11 @@ server of a backend except the last ones:
 Waiting helps only if the servers catch up. If they respond and their queues still grow, all requests would
 soon be late. HAProxy may then mark them DOWN, which sheds the excess load.
 
-Any other result means that the server cannot serve: a refused connection, a wrong HTTP status, or a
-connection that times out. A server counts as busy only if it passed its last check that did not time out.
+A server that cannot be reached is kept in the same way, for `MAX_UNREACHABLE_TIME`. Otherwise the requests
+that are still trying to connect would be redispatched, find no server, and fail.
+
+Any other result means that the server cannot serve: a refused connection, or a wrong HTTP status. A server
+is kept only if it passed its last check that did not time out.
 
 The rule does not apply in TCP mode. There, a check often selects a role, such as the primary of a database,
 and a server that does not respond may have lost that role. Nor does it apply to a backend whose state
@@ -23,12 +26,13 @@ the operator's rules test, as in ``use_backend spare if { nbsrv(web) eq 0 }``: t
 from dataclasses import dataclass
 from math import inf
 
-from lb.policy.traffic.inputs import Membership
 from lb.policy.traffic.queues import MIN_WAITING
 from lb.policy.traffic.roster import Backend
 from lb.policy.traffic.states import Record
 from lb.policy.view import CheckState, ServerName, ServerView
 
+MAX_UNREACHABLE_TIME = 30.0
+"""Seconds after which a quick 503 is better than further attempts to connect."""
 EPISODE_DELAY = 0.7
 """Seconds of unusual delay from which the queues are watched, before any check has timed out."""
 MIN_RESPONSES = 20
@@ -62,9 +66,9 @@ class BusyServers:
     def __init__(self) -> None:
         self._episodes: dict[str, _Episode] = {}
 
-    def to_keep_up(self, backend: Backend, membership: Membership, now: float) -> list[ServerName]:
+    def to_keep_up(self, backend: Backend, now: float) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
-        busy = [each for each in backend.troubled if _is_busy(each, membership)]
+        busy = [each for each in backend.troubled if _may_recover(each, now)]
         are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
         if not are_last and not backend.excess_delay(EPISODE_DELAY):
             return []
@@ -88,10 +92,11 @@ def is_substitute(server: ServerView) -> bool:
     return server.is_usable and server.check.state in (CheckState.PASSED, CheckState.NONE)
 
 
-def _is_busy(record: Record, membership: Membership) -> bool:
+def _may_recover(record: Record, now: float) -> bool:
+    """Return whether all that is wrong with the server is that its checks have begun to time out."""
     view = record.view
-    if view.check.state is not CheckState.SLOW or not view.is_http or not record.has_passed_check:
+    if not view.check.has_timed_out or not view.is_http or not record.has_passed_check:
         return False
     if view.check.is_agent_down or view.is_excluded:
         return False
-    return record.planned is not None and not membership.has_failed(record.planned.member)
+    return record.planned is not None and now < record.unreachable_since + MAX_UNREACHABLE_TIME

@@ -1,16 +1,16 @@
-"""Decides which servers are on a hung host, so that their requests are retried on other servers.
+"""Decides which servers are on a hung host, so that new requests go to other servers.
 
-A host that is frozen or cut off from the network does not refuse or reset connections, so HAProxy would wait
-until ``timeout server`` expires. No single signal justifies aborting these requests: a server can be merely
-slow, and an agent can crash while its server stays healthy. A server is hung only when three signals agree:
+A host that is frozen or cut off from the network does not refuse or reset connections, and HAProxy keeps
+sending requests to it for 10 s or more. Its connections stay open, because the host may recover. A server
+can be merely slow, and an agent can crash while its server stays healthy. So three signals must agree:
 
-1. The server is *stalled*: it has requests in flight and sends no responses, or it is DOWN.
+1. The server is *stalled*: it has requests in flight and sends no responses, or it fails its check.
 2. Gossip, which probes the server's member at once, reports the member as suspect or failed.
 3. The server does not respond to a direct probe, or HAProxy's own health check has timed out.
 
 If the local agent has not heard from any member recently, this host may be the one that is cut off, so no
 server is declared hung. Nor is a server whose backend has no other working server. A server in TCP mode is
-never hung, because its sessions cannot be retried and may outlast the fault.
+never hung, because the probe is an HTTP request.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,7 +22,8 @@ from gossip.backoff import Backoff
 from gossip.drain.comparison import Attempts
 from lb.policy.plan import Server
 from lb.policy.traffic.busy import is_substitute
-from lb.policy.traffic.inputs import Membership, ProbeResults
+from lb.policy.traffic.inputs import Affinity, Membership, ProbeResults
+from lb.policy.traffic.roster import Roster
 from lb.policy.traffic.states import Change, Event, Evidence, Record, State
 from lb.policy.view import ServerName, ServerView
 
@@ -32,6 +33,8 @@ PROBE_BACKOFF = Backoff(1.0, 60.0)
 """Seconds between the probes of a stalled server. A healthy server with only WebSockets stays stalled."""
 RECOVERY_PROBE_INTERVAL = 1.0
 """Seconds between two probes that check whether a hung server has recovered."""
+AFFINITY_STALL_TIME = 3.0
+"""Seconds for which a server must be stalled if moving its clients costs them their sessions."""
 ISOLATION_PROBE_INTERVALS = 1.5
 """The local agent may be cut off if it has heard from no member for this many probe intervals."""
 
@@ -85,7 +88,7 @@ class HungServers:
     def probes(
         self,
         stalled: Mapping[ServerName, float],
-        records: Mapping[ServerName, Record],
+        roster: Roster,
         membership: Membership,
         now: float,
     ) -> Probes:
@@ -93,11 +96,11 @@ class HungServers:
         hung = [each for each in self._stalls.values() if each.is_hung]
         previous, self._stalls = self._stalls, {each.record: each for each in hung}
         for name, since in stalled.items():
-            record = records.get(name)
+            record = roster.records.get(name)
             if record and record.planned and record not in self._stalls:
                 self._stalls[record] = previous.get(record) or _Stall(record, record.planned, since)
                 self._stalls[record].since = since
-        self._examined = self._suspected(records, membership, now)
+        self._examined = self._suspected(roster, membership, now)
         if now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
             self._examined += hung
@@ -122,19 +125,20 @@ class HungServers:
             else:
                 stall.server_probe.record_attempt(now)
 
-    def _suspected(
-        self, records: Mapping[ServerName, Record], membership: Membership, now: float
-    ) -> list[_Stall]:
+    def _suspected(self, roster: Roster, membership: Membership, now: float) -> list[_Stall]:
         """Return the stalled servers that are hung if they ignore a direct probe."""
         suspected = []
         for stall in self._stalls.values():
             if stall.is_hung or now < stall.server_probe.due or not stall.record.view.is_http:
                 continue
+            has_affinity = roster.backends[stall.server.backend].rules.affinity is not Affinity.NONE
+            if has_affinity and now < stall.since + AFFINITY_STALL_TIME:
+                continue
             if membership.is_lost(stall.server.member) and _hears_others(membership, stall.since, now):
                 suspected.append(stall)
         if not suspected:
             return []
-        others = (each for each in records.values() if each not in self._stalls)
+        others = (each for each in roster.records.values() if each not in self._stalls)
         working = {each.name.backend for each in others if is_substitute(each.view)}
         return [stall for stall in suspected if stall.server.backend in working]
 

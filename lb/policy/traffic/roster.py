@@ -5,6 +5,7 @@ This is the judge's only pass over all servers. The rules read `Backend.troubled
 
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
+from math import inf
 from statistics import median_low
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
@@ -19,7 +20,7 @@ from lb.policy.traffic.states import Change, Event, History, Record, State
 from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
 
 _UNAVAILABLE = Traffic.DOWN, Traffic.MAINTENANCE
-_NO_RESULT = CheckState.SLOW, CheckState.PENDING  # after a reload, the new worker has no result yet
+_NO_RESULT = CheckState.SLOW, CheckState.UNREACHABLE, CheckState.PENDING  # a new worker has no result yet
 
 
 @dataclass(slots=True, eq=False)
@@ -133,6 +134,9 @@ class Roster:
         record.history.served += record.latest.total - record.latest.failed
         if view.check.state not in _NO_RESULT:
             record.has_passed_check = view.check.state is CheckState.PASSED
+            record.unreachable_since = inf
+        elif view.check.state is CheckState.UNREACHABLE:
+            record.unreachable_since = min(record.unreachable_since, now)
         if record.queue is None and record.waiting < MIN_WAITING:
             return
         queue = record.queue or Queue(now)

@@ -22,7 +22,7 @@ from msgspec import Struct
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from lb.policy.plan import Server
 from lb.policy.traffic.queues import Queue
-from lb.policy.view import CheckState, Responses, ServerName, ServerView
+from lb.policy.view import Responses, ServerName, ServerView
 
 MAX_CREDIT = 20
 """Requests that an ejection has saved, and that offset a burst of failures. More would hide a new fault."""
@@ -37,7 +37,7 @@ class State(Enum):
     PROBATION = auto()  # less evidence ejects it again, and for longer
     SPARED = auto()  # it stays in rotation although it may fail
     SLOW = auto()  # it gets more time to respond
-    HUNG = auto()  # its host is frozen or cut off, so it is drained and its requests are retried
+    HUNG = auto()  # its host is frozen or cut off, so it is drained
 
 
 class Change(StrEnum):
@@ -176,6 +176,7 @@ class Record:
     deploys: frozenset[str] = frozenset()  # those that had started when the record began
     has_other_cause: bool = False  # the policy has a cause other than an ejection to drain it
     has_passed_check: bool = False  # its last check that did not time out
+    unreachable_since: float = inf  # while its checks cannot connect
     latest: Attempts = NO_ATTEMPTS  # since the previous poll
     waiting: int = 0  # requests without a response header
     queue: Queue | None = None
@@ -214,7 +215,7 @@ class Record:
     @property
     def is_troubled(self) -> bool:
         """Whether any rule may apply to the server."""
-        if self.state is not State.SERVING or self.view.check.state is CheckState.SLOW:
+        if self.state is not State.SERVING or self.view.check.has_timed_out:
             return True
         if self.latest.failed or self.history.failures or self.history.silence:
             return True

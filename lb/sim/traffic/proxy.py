@@ -11,13 +11,13 @@ from math import inf
 from operator import attrgetter
 
 from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, ServerView, Traffic
-from lb.sim.haproxy import FALL, FASTINTER, INTER, RETRIES
+from lb.sim.haproxy import CHECK_TIMEOUT, DOWNINTER, FALL, FASTINTER, INTER, RETRIES
 from lb.sim.servers import Outcome
 from lb.sim.traffic.application import Application, Request
 from lb.sim.traffic.scenario import Balance, Scenario
 
 BACKEND = "web"
-SERVER_TIMEOUT, CHECK_TIMEOUT = 30.0, 2.0
+SERVER_TIMEOUT = 50.0
 
 
 class ProxyServer:
@@ -67,7 +67,8 @@ class ProxyServer:
         is_changing = self.is_up and 0 < self._failed_checks < FALL
         self.is_up = is_changing or not self._failed_checks
         self._check = Check(result, is_changing=is_changing)
-        self.check_due = now + (FASTINTER if is_changing else INTER)
+        interval = INTER if self.is_up else DOWNINTER
+        self.check_due = now + (FASTINTER if is_changing else interval)
 
 
 class Proxy:

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lb.policy.error_rate import ErrorRates
-from lb.policy.traffic.busy import EPISODE_GAP, SHEDDING_GAP
+from lb.policy.traffic.busy import EPISODE_GAP, MAX_UNREACHABLE_TIME, SHEDDING_GAP
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import AttemptCounters, WorkerView
@@ -12,6 +12,7 @@ from tests.unit.lb.queries.harness import Balancer
 from tests.unit.lb.view.views import A, B, row, servers
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
+UNREACHABLE, NO_ROUTE = row("UP 1/2", "L4TOUT"), row("UP 1/2", "L4CON", last_chk="No route to host")
 HEALTHY = row("UP", "L7OK")
 REFUSED = row("DOWN", "L4CON", last_chk="Connection refused")
 
@@ -25,9 +26,9 @@ def counted(state, waiting, served):
     return {A: replace(view, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
 
 
-def kept_after(*samples, failed=(), **rules):
+def kept_after(*samples, **rules):
     rates, decisions = ErrorRates(), Balancer(2).decisions.snapshot
-    judge, membership = Judge(rates), Membership(lambda _: False, failed.__contains__, 0.0, 1.0)
+    judge, membership = Judge(rates), Membership(lambda _: False, lambda _: False, 0.0, 1.0)
     for now, sample in enumerate(samples):
         rates.observe(WorkerView(None, now, sample))
         judge.observe(sample, decisions, {"web": BackendRules(**rules)}, membership, now)
@@ -49,7 +50,9 @@ def kept_after(*samples, failed=(), **rules):
         pytest.param((SLOW, row("no check")), [], id="the other has no check"),
         pytest.param((SLOW, HEALTHY | {"bck": 1}), [], id="a backup server is healthy"),
         pytest.param((row("UP", "L7TOUT"),), [], id="already kept"),
-        pytest.param((row("UP 1/2", "L7STS"), row("DOWN", "L4TOUT"), REFUSED), [], id="real failures"),
+        pytest.param((row("UP 1/2", "L7STS"), REFUSED), [], id="real failures"),
+        pytest.param((UNREACHABLE, NO_ROUTE), [A, B], id="all are cut off"),
+        pytest.param((UNREACHABLE, HEALTHY), [], id="one is cut off"),
         pytest.param((row("DRAIN 1/2", "L7TOUT"), row("MAINT", "L7TOUT")), [], id="drained"),
         pytest.param((row("DOWN (agent)", "L7TOUT"), SLOW_DOWN | {"weight": 0}), [], id="excluded"),
     ],
@@ -75,10 +78,15 @@ def test_a_server_in_tcp_mode_is_left_to_its_health_check():
     assert kept_after(servers(HEALTHY), servers(SLOW_DOWN)) == []
 
 
-def test_a_server_is_not_kept_if_its_agent_has_failed_or_the_operator_has_a_fallback():
-    samples = in_http_mode(HEALTHY, HEALTHY), in_http_mode(SLOW, SLOW)
-    assert kept_after(*samples, failed={"a"}) == [B]
-    assert kept_after(*samples, has_own_fallback=True) == []
+def test_a_server_is_not_kept_if_the_operator_has_a_fallback():
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(SLOW), has_own_fallback=True) == []
+
+
+def test_a_server_that_is_cut_off_is_kept_for_a_limited_time_in_each_outage():
+    outage = [HEALTHY, *[UNREACHABLE] * int(MAX_UNREACHABLE_TIME)]
+    assert kept_after(*map(in_http_mode, outage)) == [A]
+    assert kept_after(*map(in_http_mode, [*outage, UNREACHABLE])) == []
+    assert kept_after(*map(in_http_mode, outage * 2)) == [A]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
-from lb.policy.rules import CONFIRMATION_TIME
+from lb.policy.rules import CONFIRMATION_TIME, STALE_CHECK_TIME
 from lb.policy.server_set import SLOW_POLL_INTERVAL, WARN_AFTER
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import (
@@ -229,8 +229,9 @@ def test_confirmation_time_restarts_when_an_unreachable_server_is_briefly_up():
     lb.advance(20.0)
     lb.up = set(webs(9))
     lb.advance(1.0)
+    lb.advance(STALE_CHECK_TIME)
     lb.up = None
-    lb.advance(SILENCE - 1.0)
+    lb.advance(SILENCE - 2.0)
     assert lb.swaps == []
     lb.advance(3.0)
     assert lb.changed == [["web-1"]]
@@ -277,11 +278,22 @@ def test_server_that_outlived_its_agent_gets_the_long_wait_in_that_failure_only(
     lb = Balancer(*webs(3))
     lb.up = set(webs(3))
     vanish(lb, "web-1")
+    lb.advance(STALE_CHECK_TIME)
     lb.up = None
-    lb.advance(SILENCE - 1.0)
+    lb.advance(SILENCE - 2.0)
     assert lb.swaps == []
     lb.observe("web-1", ALIVE)
     vanish(lb, "web-1")
+    lb.advance(1.0)
+    assert lb.changed == [["web-1"]]
+
+
+def test_check_that_passed_just_before_the_host_vanished_does_not_prolong_the_wait():
+    lb = Balancer(*webs(3))
+    lb.up = set(webs(3))
+    vanish(lb, "web-1")
+    lb.advance(STALE_CHECK_TIME - 0.5)
+    lb.up = None
     lb.advance(1.0)
     assert lb.changed == [["web-1"]]
 
@@ -291,6 +303,7 @@ def test_refused_connection_counts_in_the_minority_unless_only_gossip_is_cut_off
     lb.lost, lb.up = 9, {"web-2", "web-3"}
     lb.observe("web-1", FAILED)
     lb.observe("web-2", FAILED)
+    lb.advance(STALE_CHECK_TIME)
     lb.up = {"web-3"}
     lb.advance(60.0)
     assert lb.changed == [["web-1"]]

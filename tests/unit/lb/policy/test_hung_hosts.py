@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lb.policy.traffic.hung import POLL_INTERVAL
-from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import Check, CheckState, ServerName
 from tests.unit.lb.queries.harness import DOWN, UP, Balancer
@@ -85,6 +85,17 @@ def test_a_check_that_timed_out_replaces_the_probe_and_the_drain():
     site.fail("a")
     assert site.run(3) == []
     assert site.server_probes == 0
+
+
+@pytest.mark.parametrize("affinity", [Affinity.SESSION, Affinity.HASH])
+def test_clients_keep_their_sessions_through_a_short_pause(affinity):
+    site = Site(rules=BackendRules(affinity=affinity))
+    assert site.run(3) == []
+    assert site.run(0.4) == [A]
+
+
+def test_an_idle_server_whose_check_has_timed_out_is_drained_before_it_is_down():
+    assert Site(a=replace(UP, check=TIMED_OUT.check)).run(0.6) == [A]
 
 
 def test_a_hung_server_that_is_removed_is_forgotten():

@@ -16,7 +16,8 @@ from lb.policy.health import Health
         (server_set.WARN_AFTER, 5.0),
         (rules.CONFIRMATION_TIME, {Health.REFUSED: 0.0, Health.DOWN: 30.0, Health.UNCHECKED: 60.0}),
         (rules.FIRST_CHECK_TIME, 5.0),
-        (rules.STOP_TIME, 2.0),
+        (rules.STALE_CHECK_TIME, 2.5),
+        (rules.STOP_TIME, 3.5),
     ],
 )
 def test_constant_has_its_chosen_value(limit, number):

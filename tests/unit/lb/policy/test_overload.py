@@ -64,10 +64,10 @@ def test_one_client_with_a_cookie_ejects_no_server():
 
 
 def test_health_checks_may_shed_a_load_that_the_servers_never_catch_up_with():
-    assert World(site(Host(), 1.2, hosts=2, checks_queue=True, client_timeout=10)).run().failed(since=60) < 40
+    assert gain(site(Host(), 1.2, hosts=2, checks_queue=True, client_timeout=10)) > -MAX_LOSS
 
 
-def test_the_requests_on_a_frozen_host_are_retried():
+def test_new_requests_avoid_a_frozen_host():
     assert gain(site(Host(fault=Fault.FROZEN, begins=5, ends=15), 0.5, seconds=20)) > 3
 
 

@@ -193,11 +193,13 @@ def test_operator_drained_and_unresponsive_servers_are_drained():
     lb.handle_timeout({}, 5.0)
     assert lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
     assert not lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
-    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: Cause.OPERATOR_DRAIN}
+    assert lb.handle_timeout(said, 8.0).decision.draining == lb.draining == {WEB_1: Cause.OPERATOR_DRAIN}
     lb.exclude(Cause.OPERATOR_DRAIN, [])
     lb.exclude(Cause.UNRESPONSIVE, [(WEB_1, None)])
-    lb.handle_timeout(said, 7.0)
+    assert not lb.held(8.0).unresponsive
+    lb.handle_timeout(said, 9.0)
     assert lb.draining == {WEB_1: Cause.UNRESPONSIVE}
+    assert [server.key for server in lb.held(9.0).unresponsive] == [WEB_1]
 
 
 def test_reconciler_has_no_members_before_the_node_runs():

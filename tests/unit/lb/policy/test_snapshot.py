@@ -27,7 +27,7 @@ class Site:
         self.rig.retag("n1", **WEB)
         self.rig.retag("n2", **WEB)
         self.decide()
-        self.rig.now += 2.0
+        self.rig.now += 3.0
 
     def observe(self):
         self.is_due = self.policy.observe(events_to_keep(self.rig.node.effects()), self.rig.now)

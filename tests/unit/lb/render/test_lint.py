@@ -15,7 +15,7 @@ def advice(text: str) -> list[str]:
 def test_each_added_option_is_listed() -> None:
     [added, reloads] = advice(ORDINARY)
     assert added.startswith("backend nodes gets: http-request disable-l7-retry")
-    assert "timeout check 2s; retries 3; option redispatch 1" in added
+    assert "retries 3; option redispatch 1" in added
     assert reloads.startswith("frontend www: a client that reuses an idle connection after a reload")
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from lb.config import LbConfig
 from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
@@ -9,6 +10,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import RenderConfig, Renderer
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
+from tests.support.paths import ROOT
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
 PLAN = make_plan([], PlanConfig(backends=("web", "api"))).plan
@@ -26,7 +28,7 @@ def protection(*lines: str, defaults: str = "mode http") -> Protection:
         ("option redispatch", "option redispatch 1"),
         ("no option redispatch", "option redispatch 1"),
         ("retry-on none", "retry-on conn-failure"),
-        ("timeout check 9s", "timeout check 300ms"),
+        ("timeout check 9s", "default-server"),
         ("no option srvtcpka", "option srvtcpka"),
     ],
 )
@@ -64,7 +66,7 @@ def test_a_tolerance_that_the_user_has_chosen_is_not_shortened(own: str) -> None
 )
 def test_a_tolerance_on_a_server_line_is_not_shortened(own: str) -> None:
     found = protection(own)
-    assert not any(line.startswith(("default-server", "timeout check")) for line in found.lines)
+    assert not any(line.startswith("default-server") for line in found.lines)
     assert found.kept[0].startswith(own)
 
 
@@ -76,8 +78,8 @@ def test_a_tolerance_on_a_server_line_is_not_shortened(own: str) -> None:
         ("inter 3s fastinter 1s", "1s", "none"),
         ("rise 5 observe layer7", "2s", "layer7"),
         ("fall 9 error-limit 20", "2s", "layer4"),
-        ("observe layer7", "100ms", "layer7"),
-        ("maxconn 9", "100ms", "layer4"),
+        ("observe layer7", "50ms", "layer7"),
+        ("maxconn 9", "50ms", "layer4"),
     ],
 )
 def test_generated_file_does_not_shorten_a_tolerance(own: str, fastinter: str, observe: str) -> None:
@@ -92,14 +94,42 @@ def test_generated_file_does_not_shorten_a_tolerance(own: str, fastinter: str, o
         assert (options["fastinter"], options["observe"]) == (fastinter, observe)
 
 
+def options_of(config: RenderConfig, *keys: str) -> list[str]:
+    options = server_options(UserConfig(Renderer(config).render(PLAN)).proxy("api").default_options)
+    return [options[key] for key in keys]
+
+
+def test_an_explicit_interval_also_applies_to_servers_that_are_down() -> None:
+    assert options_of(RenderConfig(), "inter", "downinter") == ["2s", "500ms"]
+    assert options_of(LbConfig(health_check_interval="2s", backends=("web", "api")).render, "downinter") == [
+        "2s"
+    ]
+    own = RenderConfig(backend={"api": BackendSettings(health_check_interval="9s")})
+    assert options_of(own, "inter", "downinter") == ["9s", "9s"]
+
+
+def test_the_operators_observe_option_still_marks_a_server_down() -> None:
+    config = RenderConfig(defaults_lines=("default-server observe layer7",))
+    assert options_of(config, "error-limit", "on-error") == ["3", "mark-down"]
+
+
+def test_an_old_template_accepts_the_interval_that_it_has_built_in() -> None:
+    template = (ROOT / "tests/compat/files/template-81c6da5.j2").read_text()
+    assert b"inter 500ms" in Renderer(RenderConfig(health_check_interval="500ms"), template).render(PLAN)
+
+
 @pytest.mark.parametrize("own", ["option persist", "force-persist if { src 10.0.0.1 }"])
 def test_requests_that_the_user_pins_to_a_server_are_not_redispatched(own: str) -> None:
     assert not any("redispatch" in line for line in protection(own).lines)
 
 
-def test_other_server_options_do_not_prevent_quick_health_checks() -> None:
-    quick = "inter 500ms fastinter 100ms fall 2 rise 1 observe layer4 error-limit 3 on-error mark-down"
-    assert f"default-server {quick}" in protection("default-server check maxconn 9 cookie inter").lines
+def test_other_server_options_do_not_prevent_the_health_checks_of_the_built_in_template() -> None:
+    (built_in,) = {
+        line.strip()
+        for line in Renderer(RenderConfig()).render(PLAN).decode().splitlines()
+        if "default-server" in line
+    }
+    assert built_in in protection("default-server check maxconn 9 cookie inter").lines
 
 
 @pytest.mark.parametrize(
@@ -127,27 +157,6 @@ def test_unchecked_servers_are_never_marked_down(own: str) -> None:
     found = protection(f"default-server {own}")
     assert not any("default-server" in line for line in found.lines)
     assert not found.is_checked
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        "option httpchk GET /",
-        "http-check send uri /",
-        "option redis-check",
-        "default-server agent-check agent-port 9",
-        "default-server ssl",
-        "server old 10.0.0.9:80 check check-ssl",
-    ],
-)
-def test_application_check_gets_a_longer_timeout_than_a_tcp_check(line: str) -> None:
-    assert "timeout check 2s" in protection(line).lines
-
-
-@pytest.mark.parametrize("own", ["default-server inter 10s", "server old 10.0.0.9:80 check inter 10s"])
-def test_no_check_timeout_is_added_if_the_user_set_the_interval(own: str) -> None:
-    found = protection("option httpchk GET /", own)
-    assert not any("timeout check" in line for line in found.lines)
 
 
 def test_tcp_backend_gets_no_http_rules_and_reports_the_limitation() -> None:

@@ -18,7 +18,7 @@ from tests.tools.openapi_schemas import FILE, generated_file
 SCHEMAS = json.loads(FILE.read_text())["components"]["schemas"]
 RELEASES = sorted((ROOT / "tests/compat/released").glob("*/balancer.json"))
 EXAMPLES = {"str": "ok", "int": 1, "float": 1.0, "bool": False}
-MAPS = ("drifted", "refused", "failed_balancers", "counts")
+MAPS = ("kept_servers", "drifted", "refused", "failed_balancers", "counts")
 
 
 def test_the_openapi_schemas_are_generated_from_the_types():

@@ -27,11 +27,11 @@ NEITHER = (
         *((each, Affinity.NONE) for each in NEITHER),
     ],
 )
-def test_ejection_needs_the_setting_only_in_a_hashed_backend(layout, line, affinity):
+def test_ejection_needs_the_setting(layout, line, affinity):
     config = parse_config(layout.format(line).encode())
     default, on, off = (read_rules(config, {"web": setting})["web"] for setting in (None, True, False))
     assert default.affinity is affinity
-    assert default.may_eject == (affinity is not Affinity.HASH)
+    assert not default.may_eject
     assert on.may_eject
     assert not off.may_eject
 
@@ -55,4 +55,4 @@ def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, back
 
 @pytest.mark.parametrize("config", [None, parse_config(b"")])
 def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
-    assert read_rules(config, {"web": None}) == {"web": BackendRules(may_eject=True)}
+    assert read_rules(config, {"web": None}) == {"web": BackendRules()}
