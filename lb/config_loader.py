@@ -42,7 +42,7 @@ UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
 RENDER_ONLY = (
-    *("admin_socket", "state_file", "routes", "backend", "https"),
+    *("admin_socket", "state_file", "directory", "routes", "backend", "https"),
     *(key for key in TEMPLATE_SETTINGS if key != "health_check"),
 )
 _OBSOLETE = {

@@ -29,6 +29,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     healths: HealthByServer = {}  # health check results
     answering: frozenset[tuple[str, int]] = frozenset()  # hosts and ports that just accepted a connection
     reported: ReportedCauses = ReportedCauses()
+    waits: Mapping[str, float] = {}  # see `lb.policy.plan.PlanConfig.waits`
     static_servers: Mapping[str, int] = {}  # backend -> the operator's own servers that could take requests
 
     def is_displaced(self, member: str, host: str) -> bool:

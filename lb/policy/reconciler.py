@@ -405,6 +405,7 @@ class Reconciler:
             healths=healths,
             answering=frozenset(answering),
             reported=self._reported,
+            waits=self.config.waits,
             static_servers=self._static_servers,
         )
 

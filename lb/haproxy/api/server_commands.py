@@ -54,6 +54,7 @@ class ServerChange(Struct, frozen=True):
     moved: tuple[ServerAddress, ...] = ()
     weighted: tuple[tuple[ServerName, int], ...] = ()
     dynamic_cookie_backends: frozenset[str] = frozenset()  # the backends that use dynamic cookies
+    waiting_backends: frozenset[str] = frozenset()  # their requests can wait for a first health check
 
     @property
     def servers(self) -> list[ServerName]:
@@ -88,7 +89,8 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
         line += f";enable health {name}" if "check" in new.options else ""
         line += f";{_enable_agent(name)}" if "agent-check" in new.options else ""
         line += f";set server {name} state {new.state}"
-        waits_for_check = "check" in new.options and new.state is AdminState.READY and name.backend in serving
+        has_time = name.backend in serving or name.backend in change.waiting_backends
+        waits_for_check = "check" in new.options and new.state is AdminState.READY and has_time
         yield f"{line};set server {name} health down" if waits_for_check else line
     for backend in sorted(
         change.dynamic_cookie_backends - {new.address.name.backend for new in change.added}

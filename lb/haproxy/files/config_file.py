@@ -25,6 +25,7 @@ from time import gmtime, strftime
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
 from lb.haproxy.config.parser import COOKIE_KEY
+from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
 from lb.haproxy.files.permissions import copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
@@ -159,7 +160,9 @@ class ConfigFile:
             RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
-        with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
+        with self.files.candidate(
+            self.target.name, _within_limit(with_installed_script(content))
+        ) as candidate:
             self._validate(candidate)
         return self._validator.warnings
 
@@ -183,6 +186,8 @@ class ConfigFile:
             ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
             SwapError: a system call failed.
         """
+        if loads_script(content) and self._read_optional(COPY_NAME) != (script := SCRIPT.read_bytes()):
+            self.write_sibling(COPY_NAME, script)
         if self.read() == content:
             return False
         with self.files.candidate(self.target.name, _within_limit(content)) as candidate:

@@ -16,6 +16,7 @@ from lb.haproxy.render.values import (
     check_lines,
     check_name,
     check_page_path,
+    wait_seconds,
 )
 
 TIMEOUTS = ("connect", "server", "tunnel", "check")
@@ -42,6 +43,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     timeout_server: str | None = None
     timeout_tunnel: str | None = None
     timeout_check: str | None = None
+    wait_for_server: str | None = None
     lines: tuple[str, ...] = ()
     max_unavailable: int | str | None = None
     eject: bool | None = None  # whether a failing server is ejected; off by default
@@ -65,6 +67,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             check_name("sticky_cookie", self.sticky_cookie)
         for name, value in self.timeouts.items():
             check_duration(f"timeout_{name}", value)
+        wait_seconds(self.wait_for_server or "")
         check_lines("lines", self.lines)
         if self.max_unavailable is not None:
             try:
@@ -75,7 +78,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def _check_tcp_service(self) -> None:
         for bind in self.tcp_listen or ():
             check_bind("tcp_listen", bind)
-        for key in ("sticky_cookie", "maintenance", "maintenance_page", "eject"):
+        for key in ("sticky_cookie", "maintenance", "maintenance_page", "eject", "wait_for_server"):
             if getattr(self, key):
                 raise ConfigError(
                     f"{key} needs HTTP, but tcp_listen makes this a TCP service: remove one of them"
@@ -102,12 +105,12 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     @property
     def for_haproxy(self) -> "BackendSettings":
-        """The settings that must be written into haproxy.cfg. gossip-lb itself applies the others."""
-        return replace(self, max_unavailable=None, eject=None)
+        """The settings that only a generated haproxy.cfg can have. The others work with any file."""
+        return replace(self, max_unavailable=None, eject=None, wait_for_server=None)
 
     @property
     def affects_haproxy(self) -> bool:
-        """Whether any of the settings must be written into haproxy.cfg."""
+        """Whether any of the settings needs a generated haproxy.cfg."""
         return self.for_haproxy != BackendSettings()
 
 

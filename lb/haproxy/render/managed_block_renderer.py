@@ -11,6 +11,7 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.haproxy.config import wait_for_server
 from lb.haproxy.config.bind import Variables
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.managed_block import (
@@ -104,7 +105,9 @@ class ManagedBlockRenderer:
             and file.global_insertion_point() is None
             and not file.is_known
         )
-        self._global = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
+        point, lines = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
+        script = wait_for_server.global_lines(config.directory) if config.has_waits else ()
+        self._global = point, (*lines, *script)
 
     def render(self, plan: Plan) -> bytes:
         """Return the operator's file with the servers of `plan` in its managed blocks.
@@ -163,12 +166,14 @@ class ManagedBlockRenderer:
 def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig) -> Protection:
     """Return the lines to add to a backend, except any that could override a setting in another file."""
     protection = protect(proxy, retry_non_idempotent=config.retry_non_idempotent)
+    waiting = _wait_rules(proxy, config)
+    protection = replace(protection, rules=(*protection.rules, *waiting))
     if not file.is_known and not proxy.has_defaults:
         limitation = (
             "only servers are added: this file has no defaults, and haproxy's other files are unknown"
         )
         steering = tuple(line for line in protection.lines if line.startswith("use-server"))
-        return replace(protection, rules=(), lines=steering, lacks=(limitation,))
+        return replace(protection, rules=waiting, lines=steering, lacks=(limitation,))
     default_servers = [line for line in proxy.effective_lines if line.words[0] == "default-server"]
     if not any(line.file for line in default_servers):
         return protection
@@ -176,6 +181,15 @@ def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig) -> Protection
     # the options from the other files into this file.
     repeated = " ".join(proxy.default_options)
     return replace(protection, lines=(f"default-server {repeated}", *protection.lines))
+
+
+def _wait_rules(proxy: Proxy, config: RenderConfig) -> tuple[str, ...]:
+    name = proxy.section.name
+    if not (seconds := config.wait_of(name)):
+        return ()
+    if not proxy.is_http:
+        raise ConfigError(f"wait_for_server needs HTTP mode: set it to 'off' in [lb.backend.{name}]")
+    return (wait_for_server.wait_rule(seconds),)
 
 
 def _global_part(

@@ -20,6 +20,9 @@ MAX_LINE = 16_000
 MAX_CARRIED_LINES = 500
 """Maximum number of lines that the operator or a take-over adds to one section."""
 MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL = "100ms", "1m"
+MAX_WAIT = "10m"
+"""The longest `wait_for_server`. Clients give up much sooner."""
+_NO_WAIT = ("", "0", "0s", "off")
 MAX_PATTERNS_PER_LINE = 32
 """HAProxy limits a line to 64 words. Several ``acl`` lines with one name form a single ACL."""
 UNPRINTABLE = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
@@ -50,6 +53,18 @@ def check_interval(value: str) -> None:
         raise ConfigError(
             f"health_check_interval {value!r}: use from {MIN_CHECK_INTERVAL} to {MAX_CHECK_INTERVAL}"
         )
+
+
+def wait_seconds(value: str) -> float:
+    """Check a value of `wait_for_server`, and return it in seconds. 0 means that requests do not wait."""
+    if value in _NO_WAIT:
+        return 0.0
+    seconds = seconds_of(value) if is_duration(value) else None
+    if seconds is None or seconds > (seconds_of(MAX_WAIT) or 0):
+        raise ConfigError(
+            f"wait_for_server {value!r:.40}: use a duration such as 30s, up to {MAX_WAIT}, or 'off'"
+        )
+    return seconds
 
 
 def check_page_path(field: str, path: str) -> None:

@@ -20,6 +20,7 @@ from lb.haproxy.config.managed_block import has_managed_block, managed_line_numb
 from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine, parse_config
 from lb.haproxy.config.parser import Line, Section, ServerAddress, renew_digest, unquoted
 from lb.haproxy.config.proxy import Proxy, written_weight
+from lb.haproxy.config.wait_for_server import waits_for_server
 from lb.policy.validation import is_server_name
 from lb.policy.view import ServerName
 
@@ -164,6 +165,9 @@ def _as_change(difference: _Difference) -> ServerChange:
         ),
         dynamic_cookie_backends=frozenset(
             new.address.name.backend for new in added if _makes_cookies(proxy_of(new))
+        ),
+        waiting_backends=frozenset(
+            new.address.name.backend for new in added if waits_for_server(proxy_of(new))
         ),
     )
 

@@ -70,3 +70,23 @@ def test_a_new_server_that_is_leaving_is_safer_than_a_released_one(health, is_re
     if is_released:
         lb.release("web-2")
     assert lb.set.last_servers == {registration(last).key}
+
+
+def test_requests_that_can_wait_avoid_a_last_server_until_it_has_outlived_its_agent():
+    lb = Balancer("web-1")
+    lb.waits, lb.up = {"web": 10.0}, {"web-1"}
+    lb.observe("web-1", LEAVING)
+    assert lb.draining == {"web-1"}
+    lb.observe("web-1", LEFT)
+    lb.advance(4.5)
+    assert (lb.servers, lb.draining) == (["web-1"], {"web-1"})
+    lb.advance(1.0)
+    assert (lb.servers, lb.draining) == (["web-1"], set())
+
+
+def test_requests_do_not_wait_for_a_last_server_that_an_operator_has_drained():
+    lb = Balancer()
+    lb.waits = {"web": 10.0}
+    lb.observe("web-1", ALIVE)
+    lb.drain("web-1")
+    assert lb.draining == set()
