@@ -14,8 +14,11 @@ SETTINGS = {"profile": "local", "retry_interval": 1.0}
 """The settings that every harness gives its agents."""
 STREAM_TIMEOUT = 60.0
 """Seconds for a join or a push/pull. A test of that timeout patches this value."""
-NO_FAILURES = {"verifiers": 0, "suspicion_mult": 120}
-"""A suspect has two minutes to refute, which is the time limit of a test."""
+NO_FAILURES = {"verifiers": 0, "suspicion_mult": 120, "confirmations": 1}
+"""A suspect has two minutes to refute, which is the time limit of a test.
+
+The agent still passes on a confirmation, so that it does not delay an agent that detects failures.
+"""
 
 
 def install() -> None:

@@ -27,6 +27,9 @@ from tests.support.waiting import TIMEOUT, eventually_async
 HOST = f"{free_block()}.1"
 """The address of this test process."""
 
+COMMAND_TIMEOUT = 10.0
+"""Seconds for one command. A starting master may never respond, so a wait needs time for further commands."""
+
 _PORT_RANGE = range(21_000, 32_000)
 """Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
 _ports = islice(cycle(_PORT_RANGE), os.getpid() * 997 % len(_PORT_RANGE), None)
@@ -57,7 +60,7 @@ class HAProxySite:
         )
         self.renderer = Renderer(self.render_config)
         self._plan = PlanConfig(allow_loopback=True)
-        self.haproxy = HAProxy(self.sockets, runtime_timeout=TIMEOUT, reload_timeout=TIMEOUT)
+        self.haproxy = HAProxy(self.sockets, runtime_timeout=COMMAND_TIMEOUT, reload_timeout=TIMEOUT)
 
     def content(self, servers: dict[str, int]) -> bytes:
         """Return a haproxy.cfg for servers that listen on the given ports of `HOST`."""
