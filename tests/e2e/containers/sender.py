@@ -24,19 +24,16 @@ async def send(load: Load, rate: float) -> None:
     """Send `rate` requests per second, half of them on new connections, until `load` stops.
 
     Each client waits for its response. The containers share the machine's CPU, so a fixed rate could overflow
-    the listen queues of the running servers while other containers start. For the same reason, the clients
-    start one by one: Python's own web server queues only five connections.
+    the listen queues of the running servers while other containers start.
     """
     rng = Random(1)
     async with trio.open_nursery() as nursery:
         for _ in range(ceil(rate / 2 * NEW_CONNECTION_PAUSE)):
             think = partial(rng.expovariate, 1 / NEW_CONNECTION_PAUSE)
             nursery.start_soon(partial(load.run_client, keep_alive=False, think=think))
-            await trio.sleep(1 / rate)
         for _ in range(CLIENTS):
             think = partial(rng.expovariate, rate / 2 / CLIENTS)
             nursery.start_soon(partial(load.run_client, keep_alive=True, think=think))
-            await trio.sleep(1 / rate)
 
 
 async def main(host: str, port: str, rate: str, *others: str) -> None:
