@@ -9,7 +9,7 @@ from lb.config import LbConfig
 from lb.status.certificates import uncovered_hosts
 
 if TYPE_CHECKING:
-    from lb.daemon.https_files import HttpsFiles
+    from lb.site.https_files import HttpsFiles
 
 
 def check_certificates(config: LbConfig, files: "HttpsFiles") -> Iterator[CheckResult]:

@@ -16,7 +16,6 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from lb.config import LbConfig
-from lb.daemon.host_facts import make_renderer
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import has_managed_block
@@ -35,6 +34,7 @@ from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
+from lb.site.host_facts import make_renderer
 
 _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 """The start of a route's condition, up to the end of its sample expression."""

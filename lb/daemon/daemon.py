@@ -24,7 +24,6 @@ from lb.controller import Controller, DecisionTrigger
 from lb.daemon.base_config import BaseConfig, find_base_config
 from lb.daemon.config_watcher import ConfigWatcher
 from lb.daemon.control_plane import ControlPlane, Core
-from lb.daemon.https_files import HttpsFiles
 from lb.daemon.settings_reload import (
     SettingsReload,
     changed_keys,
@@ -56,6 +55,7 @@ from lb.peer_cache import update_peer_cache
 from lb.policy.decision import PlanStep
 from lb.policy.health import Health
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
+from lb.site.https_files import HttpsFiles
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb")

@@ -8,7 +8,6 @@ from gossip.errors import ConfigError
 from gossip.settings.setting import live_settings
 from lb.config import LbConfig
 from lb.daemon.base_config import BaseConfig, find_base_config
-from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.process.inspection import shares_network_namespace
@@ -17,6 +16,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import PlanConfig
+from lb.site.https_files import HttpsFiles
 from lb.state_files.directory import SwapError
 
 LIVE_SETTINGS = live_settings(LbConfig)

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.render.https import HttpsSettings
+from lb.site.https_files import HttpsFiles
 
 FILES = Path(__file__).with_name("files")
 

@@ -12,8 +12,8 @@ import trio
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from lb.cli import run as gossip_lb
-from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.render.https import HttpsSettings
+from lb.site.https_files import HttpsFiles
 from tests.integration.lb.run_harness import balancing
 from tests.support.certificates import Issued, client_context, issue, write_like_certbot
 from tests.support.real_haproxy import HOST, HAProxySite, free_port

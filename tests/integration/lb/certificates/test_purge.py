@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.render.https import HttpsSettings
+from lb.site.https_files import HttpsFiles
 from tests.support.certificates import issue
 from tests.support.paths import ROOT
 

@@ -17,9 +17,9 @@ from lb.certificates.acme import acme_thumbprint
 from lb.certificates.store import PROBLEM_DELAY, RESCAN_INTERVAL, CertificateSet, CertificateStore
 from lb.cli.check_site import check_certificates
 from lb.config import LbConfig
-from lb.daemon import https_files
-from lb.daemon.https_files import HttpsFiles
 from lb.haproxy.render.https import HttpsSettings
+from lb.site import https_files
+from lb.site.https_files import HttpsFiles
 from tests.support.certificates import DAY, ROOT_CA, issue, write_like_certbot
 
 HOST = "shop.example.com"
