@@ -4,7 +4,8 @@ An error message names the expected and the given value, but never repeats a sec
 """
 
 from enum import Enum
-from typing import TypeVar
+from types import UnionType
+from typing import TypeVar, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Struct
@@ -46,12 +47,24 @@ def convert_table(value: object, kind: type[S]) -> S:
         ValueError: a key is unknown, or a value is invalid. The message names the key.
     """
     try:
-        return msgspec.convert(value, kind)
+        return msgspec.convert(_with_lists(value, kind), kind)
     except msgspec.ValidationError as error:
         reason, _, path = str(error).partition(" - at `$")
         raise ValueError(_nested_type_error(reason.replace(" | null", ""), path)) from None
     except ConfigError as error:
         raise ValueError(str(error)) from None
+
+
+def _with_lists(value: object, kind: object) -> object:
+    """Return `value` with a list wherever it has a single value although the type `kind` has a tuple."""
+    for option in get_args(kind) if isinstance(kind, UnionType) else (kind,):
+        if get_origin(option) is tuple and isinstance(value, str | dict | list):
+            entries = value if isinstance(value, list) else [value]
+            return [_with_lists(entry, get_args(option)[0]) for entry in entries]
+        if isinstance(option, type) and issubclass(option, Struct) and isinstance(value, dict):
+            fields = get_type_hints(option)
+            return {key: _with_lists(entry, fields.get(key)) for key, entry in value.items()}
+    return value
 
 
 def is_unset(item: Declared, value: object) -> bool:
@@ -87,8 +100,8 @@ def _clean_list(syntax: Words, value: object, *, is_text: bool) -> object:
             return shlex.split(bare(value))
         except ValueError as error:
             raise ValueError(f"cannot be split into words: {str(error).lower()}: {quoted(value)}") from None
-    if isinstance(value, str) and is_text:
-        value = value.splitlines() if syntax is Words.LINES else [value]
+    if isinstance(value, str):
+        value = value.splitlines() if is_text and syntax is Words.LINES else [value]
     strings = _strings(value)
     if not strings or syntax is Words.SHELL:
         return value

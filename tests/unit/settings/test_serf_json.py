@@ -302,7 +302,7 @@ def test_number_of_files_in_a_directory_is_limited(tmp_path):
         ({"user_event_size_limit": 9217}, "user_event_size_limit: expected at most 9216, got 9217"),
         ({"protocol": 2}, "protocol: expected at least 3, got 2"),
         ({"tags": {"a": 1}}, "tags: expected a table of strings, got {'a': 1}"),
-        ({"start_join": "a"}, "start_join: expected a list of strings, got 'a'"),
+        ({"start_join": 1}, "start_join: expected a list of strings, got 1"),
     ],
 )
 def test_error_names_the_key_or_value_as_spelled_in_the_file(tmp_path, content, problem):
