@@ -114,6 +114,14 @@ groups:
         annotations:
           summary: The agent {{ $labels.instance }} does not respond
 
+      - alert: GossipReloadRejected
+        expr: gossip_reload_rejected == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has rejected its changed settings, and may not start with them"
+          description: Run gossip status on that host to see the reason. Correct the settings, and reload.
+
       - alert: GossipRefuses
         expr: sum by (instance, reason) (rate(gossip_refused_total[5m])) > 1
         for: 5m

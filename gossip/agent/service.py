@@ -13,7 +13,7 @@ import os
 import sys
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -22,8 +22,10 @@ import trio
 from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.sources import load_config, validate_config
+from gossip.agent.config.sources import DEFAULT_FILE_NAME, load_config, validate_config
+from gossip.agent.config.systemd_unit import RPC_SOCKET
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
+from gossip.agent.ipc.listener import open_unix_listener
 from gossip.agent.ipc.server import IpcServer
 from gossip.agent.log.exceptions import unwrap_group
 from gossip.agent.log.handlers import LEVELS, LogRing, fields_in_messages, logging_to_stderr
@@ -35,11 +37,14 @@ from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_machine_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
+from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader
 from gossip.agent.tasks.signals import receive_signals, surviving_early_reloads
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
 from gossip.escape import one_line
+from gossip.ipc.reload_bodies import ReloadResult
 from gossip.journald import format_fatal_error
+from gossip.settings.locations import CONFIG_FILE, check_not_removed, default_file, named_file
 
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
@@ -69,6 +74,7 @@ def main(
         return load_config(overrides, config_files, os.environ)
 
     try:
+        settings_file = _settings_file(config_files)
         config = load()
         check_ready_fd(config.ready_fd)
     except ConfigError as error:
@@ -76,12 +82,7 @@ def main(
     with logging_to_stderr(config.log_format, config.log_level) as handler:
         for warning in config_warnings(overrides, config):
             log.warning(warning)
-
-        def reload() -> AgentConfig:
-            reloaded = load()
-            handler.setLevel(LEVELS[reloaded.log_level])
-            return reloaded
-
+        reload = _reload_with(load, settings_file, config_files, overrides, handler)
         # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
             return HostLoop().run(partial(run, config, supervision=supervision, reload=reload))
@@ -97,12 +98,46 @@ def main(
         return EXIT_FAILED
 
 
+def _reload_with(
+    load: Callable[[], AgentConfig],
+    settings_file: Path | None,
+    config_files: Sequence[Path],
+    overrides: Mapping[str, object],
+    handler: logging.Handler,
+) -> Load:
+    """Return the reload of ``gossip agent``. `settings_file` is the file that the start has read."""
+
+    def reload() -> LoadedSettings:
+        fresh_file = _settings_file(config_files)
+        check_not_removed(settings_file, fresh_file)
+        fresh = load()
+        warnings = tuple(config_warnings(overrides, fresh))
+
+        async def apply(accept: Accept) -> ReloadResult:
+            nonlocal settings_file
+            accept()
+            settings_file = fresh_file
+            handler.setLevel(LEVELS[fresh.log_level])
+            return ReloadResult(warnings=warnings)
+
+        return LoadedSettings(fresh, apply)
+
+    return reload
+
+
+def _settings_file(config_files: Sequence[Path]) -> Path | None:
+    """Return the file that the agent reads if no flag names one."""
+    if config_files:
+        return None
+    return named_file(os.environ, CONFIG_FILE) or default_file(os.environ, DEFAULT_FILE_NAME)
+
+
 async def run(
     config: AgentConfig,
     *,
     observers: Sequence[Observer] = (),
     panels: Sequence[BackgroundTask] = (),
-    reload: Callable[[], AgentConfig] | None = None,
+    reload: Load | None = None,
     handle_signals: bool = True,
     supervision: BackgroundTask | None = None,
     task_status: trio.TaskStatus[Agent] = trio.TASK_STATUS_IGNORED,
@@ -117,7 +152,7 @@ async def run(
         observers: Called with every batch of the node's effects, excluding packets.
         panels: Background tasks. Each is called with the `Agent`, restarted if it fails, and cancelled when
             the agent stops.
-        reload: Called on SIGHUP to load the new settings.
+        reload: Called for SIGHUP and ``gossip reload``, to load the new settings.
         handle_signals: Whether to install the agent's signal handlers.
         supervision: The additional background task of an agent under ``gossip run``.
         task_status: Receives the `Agent` as soon as it is serving. The caller may then set
@@ -132,7 +167,8 @@ async def run(
         opened = await open_agent_parts(config, os.environ)
         opened.driver.observers.extend(observers)
         agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ, opened.holds_path)
-        signals = partial(receive_signals, agent, reload) if handle_signals else None
+        agent.reloader = reloader = None if reload is None else Reloader(agent, reload)
+        signals = partial(receive_signals, agent, reloader) if handle_signals else None
         return await _serve(agent, opened, panels, signals, task_status, supervision)
 
 
@@ -206,7 +242,9 @@ async def _serve(
     try:
         async with trio.open_nursery() as nursery:
             if signals is not None:
-                await nursery.start(signals, nursery, agent.bugs)
+                await nursery.start(signals)
+            if isinstance(agent.reloader, Reloader):
+                nursery.start_soon(keep_running, Reloader.run, agent.reloader, agent.bugs)
             if not agent.config.disable_name_resolution:
                 agent.driver.observers.append(NameConflictVote(agent, nursery).observe)
             if agent.config.docker:
@@ -266,6 +304,9 @@ async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nur
     if opened.rpc is not None:
         agent.rpc_address = opened.rpc.address
         nursery.start_soon(IpcServer(agent, opened.rpc).run)
+    if path := agent.environ.get(RPC_SOCKET):
+        with suppress(ConfigError, StartError):  # without the socket, the unit sends SIGHUP
+            nursery.start_soon(IpcServer(agent, await open_unix_listener(Path(path))).run)
     if opened.control is not None:
         from gossip.agent.http.server import HttpServer  # most agents have no control socket
 

@@ -21,6 +21,7 @@ from gossip.ipc.query_bodies import (
     SendQuery,
     SendResponse,
 )
+from gossip.ipc.reload_bodies import ReloadResult
 from gossip.ipc.schema import (
     BYTES,
     EXTRA_FLAG,
@@ -185,6 +186,14 @@ class StreamEvent(Body):
 
 
 ResponseBody = (
-    MemberList | JoinCount | Stats | KeyReport | Explanation | FoundCoordinate | Diagnosis | Overview
+    MemberList
+    | JoinCount
+    | Stats
+    | KeyReport
+    | Explanation
+    | FoundCoordinate
+    | Diagnosis
+    | Overview
+    | ReloadResult
 )
 Record = LogLine | StreamEvent | QueryRecord

@@ -50,6 +50,7 @@ from gossip.ipc.query_bodies import (
     SendQuery,
     SendResponse,
 )
+from gossip.ipc.reload_bodies import ReloadResult
 from gossip.wire.object_reader import CHUNK_BYTES
 
 Body = TypeVar("Body", bound=ResponseBody)
@@ -251,6 +252,10 @@ class Client:
     def examine(self) -> Diagnosis:
         """Make the agent run its diagnostics (``gossip doctor``). Serf does not support this."""
         return self._request_body(Diagnosis, Command.DOCTOR, slow=True)
+
+    def reload(self) -> ReloadResult:
+        """Make the agent read its settings again, and return the result. Serf does not support this."""
+        return self._request_body(ReloadResult, Command.RELOAD, slow=True)
 
     def stream(self, events: str = "*") -> int:
         """Subscribe to `events`, such as ``member-join,user:deploy``. Return the subscription's ID."""

@@ -53,6 +53,7 @@ from gossip.ipc.query_bodies import (
     SendQuery,
     SendResponse,
 )
+from gossip.ipc.reload_bodies import ReloadResult
 from gossip.wire.msgpack_compat import PACK_BUFFER_BYTES
 from gossip.wire.object_reader import ObjectReader
 
@@ -95,7 +96,7 @@ BODILESS_ERRORS = frozenset((AUTHENTICATION_REQUIRED, HANDSHAKE_REQUIRED, UNSUPP
 
 
 class Command(StrEnum):
-    """The IPC commands. ``explain``, ``doctor`` and ``overview`` are extensions that Serf does not have."""
+    """The IPC commands. Serf does not have ``explain``, ``doctor``, ``overview`` and ``reload``."""
 
     HANDSHAKE = "handshake"
     AUTH = "auth"
@@ -120,6 +121,7 @@ class Command(StrEnum):
     GET_COORDINATE = "get-coordinate"
     DOCTOR = "doctor"
     OVERVIEW = "overview"
+    RELOAD = "reload"
 
 
 REQUEST_BODIES: Final[Mapping[str, type[RequestBody]]] = {
@@ -159,6 +161,7 @@ RESPONSE_BODIES: Final[Mapping[str, ResponseBody]] = {
     Command.GET_COORDINATE: NO_COORDINATE,
     Command.DOCTOR: NO_DIAGNOSIS,
     Command.OVERVIEW: NO_OVERVIEW,
+    Command.RELOAD: ReloadResult(),
 }
 """The commands that have a response body, and the empty body that is sent along with an error."""
 

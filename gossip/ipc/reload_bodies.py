@@ -4,6 +4,9 @@ from typing import Annotated
 
 from gossip.ipc.schema import TEXT, TEXTS, Body, IpcField
 
+RELOAD_REJECTED = "the last reload was rejected"
+"""The warning in the status, until a reload succeeds."""
+
 
 class ReloadResult(Body):
     """The result of a reload. If `rejected` has a reason, nothing has changed.

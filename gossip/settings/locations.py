@@ -9,6 +9,7 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from gossip.errors import ConfigError, os_reason
 from gossip.settings.lenient import bare
 
 SETTINGS_DIR = "GOSSIP_SETTINGS_DIR"
@@ -32,3 +33,34 @@ def default_file(environ: Mapping[str, str], name: str) -> Path | None:
     """
     directory = named_file(environ, SETTINGS_DIR)
     return directory / name if directory is not None and os.path.lexists(directory / name) else None
+
+
+def why_directory_is_unreadable(environ: Mapping[str, str]) -> str:
+    """Return why `default_file` cannot tell whether a file exists, or "" if it can."""
+    directory = named_file(environ, SETTINGS_DIR)
+    try:
+        if directory is not None:
+            (directory / "any").lstat()
+    except (FileNotFoundError, NotADirectoryError):
+        pass
+    except OSError as error:
+        return f"cannot read the settings in {directory}: {os_reason(error)}; give this user access to it"
+    return ""
+
+
+def check_not_removed(before: Path | None, now: Path | None) -> None:
+    """Check that a reload would not replace the settings in the file `before` with the defaults.
+
+    `now` is the settings file that the reload has found, if any.
+
+    Raises:
+        ConfigError: the file has been removed, or its directory can no longer be read.
+    """
+    if before is None or now is not None:
+        return
+    try:
+        before.lstat()
+    except OSError as error:
+        raise ConfigError(
+            f"cannot read {before} any more: {os_reason(error)}; restore it, or leave an empty file"
+        ) from None

@@ -13,6 +13,7 @@ from gossip.agent.state.key_file import read_key_file
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.tags import SERVICE, encode_tags
 from gossip.settings.lenient import holds_other_tag
+from gossip.settings.locations import why_directory_is_unreadable
 from gossip.settings.setting import settings_of
 from gossip.settings.source import as_setting, foreign_variables
 from gossip.wire.messages import MAX_NAME_BYTES
@@ -72,6 +73,8 @@ def config_warnings(
         ineffective.append(
             "msgpack_use_new_time_format has no effect: no gossip message contains a timestamp"
         )
+    if unreadable := why_directory_is_unreadable(environ):
+        ineffective.append(unreadable)
     joined = [
         f"the tag {key} is {value!r}: if these are several tags, give them one by one"
         for key, value in config.tags.items()

@@ -18,6 +18,8 @@ SAVED_KEYRING = f"{UNIT_PREFIX}KEYRING"
 """Names the file in the state directory that keeps the keyring across restarts."""
 RELOAD_VARIABLES = f"{UNIT_PREFIX}VARIABLES"
 """Names the file into which ``systemctl reload`` writes the unit's current variables, as ``env -0`` does."""
+RPC_SOCKET = f"{UNIT_PREFIX}RPC_SOCKET"
+"""Names a second RPC socket, which ``systemctl reload`` can use whatever `rpc_addr` and `rpc_auth` are."""
 MIN_SYSTEMD = 247
 """The first version of systemd that has credentials."""
 

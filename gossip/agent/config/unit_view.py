@@ -9,9 +9,9 @@ import re
 from collections.abc import Mapping, MutableMapping
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
-from gossip.agent.config.systemd_unit import KEY_FILE
+from gossip.agent.config.systemd_unit import KEY_FILE, RELOAD_VARIABLES
 from gossip.safe_read import read_text
-from gossip.settings.locations import SETTINGS_DIR, default_file
+from gossip.settings.locations import SETTINGS_DIR, default_file, why_directory_is_unreadable
 
 UNIT_SETTINGS_DIR = "/etc/gossip"
 KEY_NAME = "gossip.key"
@@ -35,6 +35,8 @@ def adopt_unit_settings(
         ConfigError: the environment file is not a text file.
     """
     located = {SETTINGS_DIR: environ.get(SETTINGS_DIR, UNIT_SETTINGS_DIR)}
+    if why_directory_is_unreadable(located):
+        return [f"the service's settings are not included: run this as root to read {located[SETTINGS_DIR]}"]
     env_file = default_file(located, f"{stem}.env")
     files = [path for path in (env_file, default_file(located, f"{stem}.toml")) if path is not None]
     if unreadable := [path for path in files if path.exists() and not os.access(path, os.R_OK)]:
@@ -52,6 +54,18 @@ def adopt_unit_settings(
     for name, value in variables.items():
         environ.setdefault(name, value)
     return [f"the service's settings are in {' and '.join(map(str, files))}"]
+
+
+def with_edited_variables(environ: Mapping[str, str], stem: str) -> Mapping[str, str]:
+    """Return the `environ` of a unit's process, with the variables that ``STEM.env`` has now.
+
+    Raises:
+        ConfigError: the environment file cannot be read.
+    """
+    env_file = default_file(environ, f"{stem}.env") if RELOAD_VARIABLES in environ else None
+    if env_file is None:
+        return environ
+    return {**environ, **parse_environment_file(read_text(env_file, "environment file"))}
 
 
 def parse_environment_file(text: str) -> dict[str, str]:

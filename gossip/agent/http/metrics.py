@@ -162,6 +162,9 @@ class Metrics:
 
     def _process(self) -> Iterator[Family]:
         yield Family("gossip_build_info", "gauge", "The running version.", {build(): 1}, "version")
+        is_rejected = self._agent.reloader is not None and bool(self._agent.reloader.rejection)
+        text = "1 from a rejected reload of the settings until a reload succeeds."
+        yield single("gossip_reload_rejected", "gauge", text, int(is_rejected))
         usage = resource.getrusage(resource.RUSAGE_SELF)
         text = "Processor time used."
         yield single("process_cpu_seconds_total", "counter", text, usage.ru_utime + usage.ru_stime)

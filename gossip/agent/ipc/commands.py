@@ -258,6 +258,13 @@ async def show_overview(agent: Agent, _request: IpcRequest) -> ResponseBody:
     return overview(agent.driver, agent.cases, agent.agreement.look())
 
 
+async def reload(agent: Agent, _request: IpcRequest) -> ResponseBody:
+    """Read the settings again, and return the result."""
+    if agent.reloader is None:
+        raise CommandError("this agent is part of a program that does not reload its settings")
+    return await agent.reloader.reload()
+
+
 COMMANDS: dict[str, Callable[[Agent, IpcRequest], Awaitable[ResponseBody | None]]] = {
     Command.MEMBERS: list_members,
     Command.MEMBERS_FILTERED: list_filtered_members,
@@ -272,6 +279,7 @@ COMMANDS: dict[str, Callable[[Agent, IpcRequest], Awaitable[ResponseBody | None]
     Command.GET_COORDINATE: get_coordinate,
     Command.DOCTOR: examine,
     Command.OVERVIEW: show_overview,
+    Command.RELOAD: reload,
 }
 
 

@@ -207,7 +207,10 @@ class IpcConnection:
         command = request.command
         if not self._handshake_done and command != Command.HANDSHAKE:
             return HANDSHAKE_REQUIRED
-        if not self._is_authenticated and command not in (Command.HANDSHAKE, Command.AUTH):
+        # Only root and the agent's user can open its Unix socket, and they may send SIGHUP anyway.
+        is_local_reload = command == Command.RELOAD and self._stream.socket.family == trio.socket.AF_UNIX
+        needs_token = command not in (Command.HANDSHAKE, Command.AUTH) and not is_local_reload
+        if needs_token and not self._is_authenticated:
             return AUTHENTICATION_REQUIRED
         if command not in self._session_commands and command not in COMMANDS:
             return UNSUPPORTED_COMMAND

@@ -1,14 +1,17 @@
 """Reloads the configuration of a running agent.
 
-Changes to tags, event handlers and the log level take effect. Other changes are logged as needing a restart.
-Files are read in a thread, so that a hung disk neither stops gossip nor delays SIGTERM.
+Changes to tags, event handlers and the log level take effect. Other changes are reported as needing a
+restart. A rejected reload changes nothing. Files are read in a thread, so that a hung disk neither stops
+gossip nor delays SIGTERM.
 """
 
 import logging
 import os
 from base64 import b64encode
-from collections.abc import Callable, Container
-from typing import TYPE_CHECKING
+from collections.abc import Awaitable, Callable, Container
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 import trio
@@ -18,7 +21,8 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
 from gossip.drain.protocol import out_name
 from gossip.drain.releases import deploy_tags
-from gossip.errors import ConfigError, LocalProtocolError
+from gossip.errors import GossipError
+from gossip.ipc.reload_bodies import ReloadResult
 from gossip.settings.setting import live_settings
 
 if TYPE_CHECKING:
@@ -26,71 +30,125 @@ if TYPE_CHECKING:
 
 RELOADED = live_settings(AgentConfig)
 """The settings that a reload applies; a change of any other needs a restart."""
+STATS_SECTION = "reload"
+_INTERRUPTED = ReloadResult(rejected="the reload ended with an internal error: see the log")
 
 log = logging.getLogger("gossip.agent")
 
+Accept = Callable[[], None]
+"""Applies the agent's new settings. If it raises `GossipError`, nothing has changed."""
 
-class Reloader:
-    """Reloads an agent's configuration on request by calling `load`.
 
-    If `load` is None, requests are ignored.
+class LoadedSettings(NamedTuple):
+    """The agent's new settings, and how to apply the rest of the program's settings.
+
+    `apply` validates the rest, calls `Accept`, and only then changes anything. It returns the result for the
+    rest, or raises `GossipError` to reject the reload.
     """
 
-    def __init__(self, agent: "Agent", load: Callable[[], AgentConfig] | None) -> None:
+    config: AgentConfig
+    apply: Callable[[Accept], Awaitable[ReloadResult]]
+
+
+Load = Callable[[], AgentConfig | LoadedSettings]
+"""Reads the settings again. It may block, and raises `GossipError` to reject the reload."""
+
+
+@dataclass
+class _Request:
+    """All requests that the next reload serves."""
+
+    made: trio.Event = field(default_factory=trio.Event)
+    finished: trio.Event = field(default_factory=trio.Event)
+    result: ReloadResult = _INTERRUPTED
+
+
+class Reloader:
+    """Reloads an agent's configuration on request by calling `load`. Keep `run` running."""
+
+    def __init__(self, agent: "Agent", load: Load) -> None:
+        self.rejection = ""
         self._agent = agent
         self._load = load
-        self._requested = trio.Event()
+        self._next = _Request()
         self._thread = trio.CapacityLimiter(1)
         self._key_file_version = key_file_version(os.environ)
 
     def request(self) -> None:
         """Schedule a reload and return immediately. Requests that arrive before it starts are merged."""
-        self._requested.set()
+        self._next.made.set()
+
+    async def reload(self) -> ReloadResult:
+        """Schedule a reload, and wait for its result. Cancelling the wait does not cancel the reload."""
+        request = self._next
+        request.made.set()
+        await request.finished.wait()
+        return request.result
 
     async def run(self) -> None:
         """Reload on request, until cancelled."""
         while True:
-            await self._requested.wait()
-            self._requested = trio.Event()
-            if self._load is not None:
-                await self._reload(self._load)
+            await self._next.made.wait()
+            request, self._next = self._next, _Request()
+            try:
+                request.result = await self._reload()
+            except GossipError as error:
+                request.result = ReloadResult(rejected=str(error))
+                # A traceback would not help with an operator's mistake.
+                log.error("cannot reload the configuration", extra={"reason": error})  # noqa: TRY400
+            finally:
+                self._note_rejection(request.result.rejected)
+                request.finished.set()
 
-    async def _reload(self, load: Callable[[], AgentConfig]) -> None:
+    def _note_rejection(self, reason: str) -> None:
+        self.rejection = reason
+        if reason:
+            self._agent.extra_stats[STATS_SECTION] = lambda: {"rejected": reason}
+        else:
+            self._agent.extra_stats.pop(STATS_SECTION, None)
+
+    async def _reload(self) -> ReloadResult:
+        refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
+        loaded = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True, limiter=self._thread)
+        fresh = loaded.config if isinstance(loaded, LoadedSettings) else loaded
+        applied = [key for key in changed_keys(self._agent.config, fresh) if key in RELOADED]
+        rest = ReloadResult()
+        if isinstance(loaded, LoadedSettings):
+            rest = await loaded.apply(partial(self._accept, fresh))
+        else:
+            self._accept(fresh)
+        log.info("configuration reloaded", extra={"changed": ",".join(applied), "log_level": fresh.log_level})
+        if needs_restart := await self.restart_keys(fresh):
+            log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
+        return rest._replace(
+            changed=(*applied, *rest.changed), needs_restart=(*needs_restart, *rest.needs_restart)
+        )
+
+    def _accept(self, fresh: AgentConfig) -> None:
         agent = self._agent
-        try:
-            refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
-            reloaded = await trio.to_thread.run_sync(load, abandon_on_cancel=True, limiter=self._thread)
-            changed = changed_keys(agent.config, reloaded)
-            agent.use_handlers(reloaded.event_handlers)
-            present = agent.driver.node.tags
-            tags = {_current_name(name, present): value for name, value in reloaded.tags.items()}
-            tags |= deploy_tags(present)
-            own = agent.own_tags
-            if tags != own:  # the tags may also have been changed over RPC
-                found = {name: tag for name, tag in present.items() if name not in own}
-                agent.set_tags(found | tags)
-        except (ConfigError, LocalProtocolError) as error:
-            # A traceback would not help with an operator's mistake.
-            log.error("cannot reload the configuration", extra={"reason": error})  # noqa: TRY400
-            return
-        agent.ring.set_level(reloaded.log_level)
-        agent.config = msgspec.structs.replace(
-            agent.config, **{key: getattr(reloaded, key) for key in RELOADED}
-        )
-        applied = [key for key in changed if key in RELOADED]
-        log.info(
-            "configuration reloaded", extra={"changed": ",".join(applied), "log_level": reloaded.log_level}
-        )
-        known = {*RELOADED, "encrypt_key"} if self._is_in_use(reloaded.encrypt_key) else RELOADED
-        needs_restart = [key for key in changed if key not in known]
-        # systemd copies the unit's key file only at startup, so `reloaded` does not show a new key.
+        present, own = agent.driver.node.tags, agent.own_tags
+        tags = {_current_name(name, present): value for name, value in fresh.tags.items()}
+        tags |= deploy_tags(present)
+        # The tags come first, because only they can still be rejected. They may also have changed over RPC.
+        if tags != own:
+            found = {name: tag for name, tag in present.items() if name not in own}
+            agent.set_tags(found | tags)
+        agent.use_handlers(fresh.event_handlers)
+        agent.ring.set_level(fresh.log_level)
+        agent.config = msgspec.structs.replace(agent.config, **{key: getattr(fresh, key) for key in RELOADED})
+        self._note_rejection("")
+
+    async def restart_keys(self, fresh: AgentConfig) -> list[str]:
+        """Return the settings in `fresh` that only a restart can apply."""
+        known = {*RELOADED, "encrypt_key"} if self._is_in_use(fresh.encrypt_key) else RELOADED
+        keys = [key for key in changed_keys(self._agent.config, fresh) if key not in known]
+        # systemd copies the unit's key file only at startup, so `fresh` does not show a new key.
         version = await trio.to_thread.run_sync(
             key_file_version, os.environ, abandon_on_cancel=True, limiter=self._thread
         )
-        if version != self._key_file_version and "encrypt_file" not in needs_restart:
-            needs_restart.append("encrypt_file")
-        if needs_restart:
-            log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
+        if version != self._key_file_version and "encrypt_file" not in keys:
+            keys.append("encrypt_file")
+        return keys
 
     def _is_in_use(self, key: str) -> bool:
         """Return whether `key` is the primary key, as it is after ``gossip keys`` updates the file."""
@@ -103,6 +161,6 @@ def _current_name(tag: str, present: Container[str]) -> str:
     return out_name(tag) if out_name(tag) in present else tag
 
 
-def changed_keys(before: AgentConfig, after: AgentConfig) -> list[str]:
-    """Return the keys whose values differ."""
-    return [key for key in AgentConfig.__struct_fields__ if getattr(before, key) != getattr(after, key)]
+def changed_keys(before: msgspec.Struct, after: msgspec.Struct) -> list[str]:
+    """Return the settings whose values differ."""
+    return [key for key in before.__struct_fields__ if getattr(before, key) != getattr(after, key)]

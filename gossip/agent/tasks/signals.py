@@ -6,15 +6,13 @@ send it for a planned stop. `leave_on_terminate` and `skip_leave_on_interrupt` c
 
 import logging
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import trio
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.reload import Reloader
 
 if TYPE_CHECKING:
@@ -38,25 +36,22 @@ def surviving_early_reloads() -> Iterator[None]:
 
 async def receive_signals(
     agent: "Agent",
-    reload: Callable[[], AgentConfig] | None,
-    nursery: trio.Nursery,
-    bugs: BugReporter,
+    reloader: Reloader | None,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Handle SIGTERM and SIGINT (leave or stop), SIGHUP (reload) and SIGUSR1 (dump the recording).
 
-    Another SIGTERM or SIGINT during the leave stops the agent immediately. `reload` returns the new
-    configuration. Pass None if the configuration cannot be reloaded.
+    Another SIGTERM or SIGINT during the leave stops the agent immediately. Without a `reloader`, SIGHUP is
+    ignored.
     """
     handled = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
-    reloader = Reloader(agent, reload)
     with trio.open_signal_receiver(*handled) as signals:
-        nursery.start_soon(keep_running, Reloader.run, reloader, bugs)
         task_status.started()
         interrupted_at: float | None = None
         async for number in signals:
             if number == signal.SIGHUP:
-                reloader.request()
+                if reloader is not None:
+                    reloader.request()
             elif number == signal.SIGUSR1:
                 _dump(agent)
             elif not _leaves_on(number, agent.config):

@@ -43,6 +43,7 @@ COMMAND_TABLE: CommandTable = {
         "record": "Save and read an agent's recordings",
     },
     "Manage": {
+        "reload": "Apply the agent's changed settings",
         "tags": "Change the agent's tags",
         "force-leave": "Mark a failed member as having left",
         "keygen": "Generate an encryption key",

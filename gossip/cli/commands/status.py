@@ -12,6 +12,7 @@ from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity, worst_first
 from gossip.escape import printable
+from gossip.ipc.reload_bodies import RELOAD_REJECTED
 
 if TYPE_CHECKING:
     from gossip.ipc.overview_bodies import Overview
@@ -46,7 +47,10 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         cluster = client.overview()
         source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
         host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
-        faults = client.stats().get("network", {}).values()
+        stats = client.stats()
+    faults = list(stats.get("network", {}).values())
+    if rejection := stats.get("reload", {}).get("rejected"):
+        faults.append(f"{RELOAD_REJECTED}: {rejection}")
     lines = _with_own_faults(lines or (NO_BALANCER,), faults)
     if output_format == "json":
         show_json(_as_json(cluster, source, lines, host))
@@ -56,7 +60,7 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
 
 
 def _with_own_faults(lines: Sequence[HealthLine], faults: Iterable[str]) -> tuple[HealthLine, ...]:
-    """Add this agent's network faults. If it is a load balancer, `lines` has them without their remedies."""
+    """Add this agent's faults. If it is a load balancer, `lines` has them without their details."""
     own = [HealthLine(Severity.WARNING, fault) for fault in faults]
     others = [line for line in lines if not any(fault.text.startswith(line.text) for fault in own)]
     return tuple(worst_first([*others, *own]))
