@@ -7,10 +7,11 @@ overrides an earlier one. Everything in the settings file outside ``[lb]`` confi
 import os
 from collections.abc import Container, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
-from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, config_warnings
+from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, check_config, config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
 from gossip.agent.config.systemd_unit import UNIT_PREFIX
@@ -51,6 +52,15 @@ _OBSOLETE = {
 }
 
 
+class Settings(NamedTuple):
+    """All settings of ``gossip-lb run``. `file` is the settings file, if there is one."""
+
+    agent: AgentConfig
+    lb: LbConfig
+    file: Path | None = None
+    warnings: tuple[str, ...] = ()
+
+
 def load_lb_config(
     overrides: Mapping[str, object] = {},
     config_file: Path | None = None,
@@ -79,7 +89,38 @@ def explained_agent_config(
     """
     embedded = agent_file_sources(lb_config_file, environ)
     config, origins = explained_config(overrides, config_files, environ, embedded)
-    return Merged(msgspec.structs.replace(config, tags=DEFAULT_TAGS | config.tags), origins)
+    config = msgspec.structs.replace(config, tags=DEFAULT_TAGS | config.tags)
+    check_config(config)  # the default tags may not fit
+    return Merged(config, origins)
+
+
+def load_settings(
+    overrides: Mapping[str, object],
+    lb_overrides: Mapping[str, object],
+    config_files: Sequence[Path],
+    lb_config_file: Path | None,
+    environ: Mapping[str, str],
+) -> Settings:
+    """Load the settings of the agent and of the load balancer, as a start and a reload do.
+
+    Raises:
+        ConfigError: as for `load_lb_config`.
+    """
+    file = find_settings_file(lb_config_file, environ)
+    agent = explained_agent_config(overrides, config_files, environ, file).config
+    config = load_lb_config(lb_overrides, file, environ)
+    warnings = (*lb_warnings(overrides, agent, environ), *conflict_warnings(lb_overrides, file, environ))
+    return Settings(agent, config, file, warnings)
+
+
+def backends_by_service(config: LbConfig) -> tuple[tuple[str, ...], str]:
+    """Return the backends that members can join only with a service tag, and a hint on how to set it."""
+    _, *others = config.backends
+    if config.backend_tag is not None or not others:
+        return (), ""
+    return tuple(others), (
+        f"start the agents of their hosts with --service {others[0]}=PORT, or the tag svc.{others[0]}=PORT"
+    )
 
 
 def agent_file_sources(config_file: Path | None, environ: Mapping[str, str] | None = None) -> list[Source]:

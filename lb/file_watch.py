@@ -13,8 +13,10 @@ The kernel does not see what other hosts do on a network file system. There, and
 
 import ctypes
 import errno
+import fcntl
 import math
 import os
+import signal
 import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -66,6 +68,22 @@ def stamps_of(paths: Iterable[Path]) -> Stamps:
             status = path.stat()
             stamps[path] = status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
     return stamps
+
+
+def is_being_written(path: Path) -> bool:
+    """Return whether a process has `path` open for writing. Return False if the kernel does not tell.
+
+    The kernel refuses a read lease on such a file. Asking needs the file's owner or CAP_LEASE.
+    """
+    try:
+        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:  # noqa: PTH123 - a descriptor
+            # A writer that arrives during the lease causes a signal. The default, SIGIO, would be fatal.
+            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+    except OSError as error:
+        return error.errno == errno.EAGAIN and _is_local(path)  # NFS refuses most leases
+    return False
 
 
 class WatchedFiles(Generic[Fingerprint]):

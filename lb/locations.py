@@ -5,14 +5,16 @@ therefore not import `lb.config`, which imports most of the load balancer.
 """
 
 import os
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.safe_read import parse_toml, read_text
+from gossip.safe_read import parse_toml, read_bounded, read_text
 from gossip.settings.lenient import bare
 from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import merge
@@ -23,6 +25,8 @@ ENVIRONMENT_PREFIX = "GOSSIP_LB_"
 TABLE = "lb"
 DEFAULT_FILE_NAME = "lb.toml"
 SOCKET_NAME = ".lb.control"
+RELOAD_PATH = "/v1/reload"
+_CONFIG_PATH_LINE = re.compile(r"^[ \t]*(?:lb\.)?(config[_-]path[ \t]*=[^\r\n]*)", re.MULTILINE)
 
 
 class Location(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -48,19 +52,32 @@ def load_location(
 ) -> Location:
     """Read `config_path` from the settings file, the environment and the flags. Ignore all other settings.
 
+    An unusable file is no error here, because the running load balancer must stay reachable.
+
     Raises:
-        ConfigError: the file cannot be read, or `config_path` is invalid.
+        ConfigError: `config_path` is invalid.
     """
     sources = []
     if path := find_settings_file(config_file, environ):
-        _, table = read_settings_file(path)
-        keys = {key: value for key, value in table.items() if setting_of_key(Location, key, value)}
+        keys = {
+            key: value for key, value in _readable_keys(path).items() if setting_of_key(Location, key, value)
+        }
         sources.append(table_source(Location, path, keys, TABLE))
     variables = {
         name: value for name, value in environ.items() if bare(name) == f"{ENVIRONMENT_PREFIX}CONFIG_PATH"
     }
     sources += [environment_source(Location, variables, ENVIRONMENT_PREFIX), flag_source(Location, flags)]
     return merge(Location, sources).config
+
+
+def _readable_keys(path: Path) -> dict[str, object]:
+    """Return the table ``[lb]``. Of a file that is not valid TOML, return the line with `config_path`."""
+    with suppress(ConfigError):
+        return read_settings_file(path)[1]
+    with suppress(ConfigError):
+        line = _CONFIG_PATH_LINE.search(read_bounded(path, "configuration").decode(errors="replace"))
+        return parse_toml(line[1] if line else "", str(path))
+    return {}
 
 
 def read_settings_file(path: Path) -> tuple[dict[str, object], dict[str, object]]:

@@ -95,21 +95,9 @@ class CommandHandlers:
             return error_response(HTTPStatus.CONFLICT, f"cannot unfreeze: {os_reason(error)}")
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
-        problem = await self._wait_until_applied()
+        problem = await wait_until_applied(self._applier)
         backends = await self._outcomes.of_backends()
         return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, **asdict(backends)))
-
-    async def _wait_until_applied(self) -> str:
-        """Wait until HAProxy runs the desired configuration. Return why it does not, or "" if it does."""
-        applier = self._applier
-        earlier_rejection = applier.rejected  # unfreezing gives that configuration another attempt
-        with trio.move_on_after(GRACE):
-            while True:
-                await applier.wait_for_round()
-                is_rejected = applier.rejected not in (None, earlier_rejection)
-                if not applier.status.problem or applier.status.needs_operator or is_rejected:
-                    break
-        return applier.status.problem
 
     async def _roll_back(self, request: Request) -> Response:
         if self._changes.is_user_managed:
@@ -184,6 +172,20 @@ class CommandHandlers:
                 if applier.status.needs_operator:
                     break
         return applier.status.problem if applier.is_rolling_back else None
+
+
+async def wait_until_applied(applier: ConfigApplier) -> str:
+    """Wait until HAProxy runs the desired configuration. Return why it does not, or "" if it does."""
+    earlier_rejection = applier.rejected  # that configuration gets another attempt
+    with trio.move_on_after(GRACE):
+        await applier.wait_until_idle()  # the current round may have an older configuration
+        applier.check_now()
+        while True:
+            await applier.wait_for_round()
+            is_rejected = applier.rejected not in (None, earlier_rejection)
+            if not applier.status.problem or applier.status.needs_operator or is_rejected or applier.freeze:
+                break
+    return applier.status.problem
 
 
 def _respond(result: DrainResult | FreezeResult) -> Response:

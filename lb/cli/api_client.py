@@ -10,7 +10,7 @@ from typing import Any
 
 from gossip.cli.control_client import RequestRejectedError, request_control
 from gossip.errors import CommandFailedError, ConfigError
-from lb.locations import load_location
+from lb.locations import RELOAD_PATH, load_location
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
@@ -26,7 +26,9 @@ def request_balancer(
         ConfigError: a setting is invalid, or `path` names an unknown member or change.
         CommandFailedError: the load balancer cannot be reached, or cannot carry out the request.
     """
-    if method != "GET":
+    # A reload reports invalid settings itself, and the status then shows the rejection.
+    is_command = method != "GET" and path != RELOAD_PATH
+    if is_command or (lb_config_file is not None and not os.access(lb_config_file, os.R_OK)):
         _validate_settings(flags, lb_config_file)
     socket = str(load_location(flags, lb_config_file, os.environ).control_socket)
     try:
@@ -34,6 +36,10 @@ def request_balancer(
             socket, method, path, max_bytes=MAX_RESPONSE_BYTES, peer="gossip-lb", advice=ADVICE
         )
     except RequestRejectedError as error:
+        if path == RELOAD_PATH and error.status == HTTPStatus.NOT_FOUND:
+            raise CommandFailedError(
+                "The running gossip-lb is too old for 'reload'. Send it SIGHUP."
+            ) from None
         if error.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND):
             raise ConfigError(str(error)) from None
         raise

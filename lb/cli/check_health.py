@@ -2,28 +2,28 @@
 
 from collections.abc import Iterator, Sequence
 
-from lb.cli.check_result import CheckResult
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 from lb.policy.view import Servers
+from lb.site.verify import Finding
 
 _REDIRECTS = range(300, 400)
 
 
-def check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[CheckResult]:
+def check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[Finding]:
     """Warn about each backend that has an HTTP health check although it may be a gRPC service."""
     for name in backends:
         proxy = rendered.proxies.get(name)
         if proxy is not None and proxy.check_request is not None and _may_be_grpc(proxy):
             advice = f'for gRPC, set health_check = "" in [lb.backend.{name}], or remove "option httpchk"'
             what = f"backend {name} speaks only HTTP/2 and has an HTTP health check, which gRPC servers fail"
-            yield CheckResult(what, notes=(advice,), is_warning=True)
+            yield Finding(what, notes=(advice,), is_warning=True)
 
 
 def try_health_checks(
     rendered: ParsedConfig, backends: Sequence[str], servers: Servers, *, is_generated: bool
-) -> Iterator[CheckResult]:
+) -> Iterator[Finding]:
     """Send each backend's HTTP health check to its `servers`. Warn if all fail it, or only redirect it."""
     for backend in backends:
         proxy = rendered.proxies.get(backend)
@@ -42,7 +42,7 @@ def _may_be_grpc(proxy: Proxy) -> bool:
 
 def _summarize(
     backend: str, request: CheckRequest, statuses: Sequence[int | None], *, is_generated: bool
-) -> CheckResult:
+) -> Finding:
     host = "no Host header" if request.host is None else f"Host: {request.host}"
     check = f"the health check '{request.method} {request.path}' ({host})"
     where = f"[lb.backend.{backend}]"
@@ -61,7 +61,7 @@ def _summarize(
                 'if the application does not speak HTTP/1, as with gRPC, set health_check = "" there'
             )
         what = f"backend {backend}: all servers fail {check} with {reasons}"
-        return CheckResult(what, notes=tuple(advice) if is_generated else (), is_warning=True)
+        return Finding(what, notes=tuple(advice) if is_generated else (), is_warning=True)
     if all(status in _REDIRECTS for status in passed):
         remedy = (
             f"set health_check_https = true in {where}"
@@ -73,8 +73,6 @@ def _summarize(
             f"if the application redirects to HTTPS, as Django's SECURE_SSL_REDIRECT does, {remedy}",
         ]
         what = f"backend {backend}: {check} gets only redirects (status {passed[0]})"
-        return CheckResult(what, notes=tuple(advice), is_warning=True)
+        return Finding(what, notes=tuple(advice), is_warning=True)
     notes = (f"the other servers fail with {reasons}",) if reasons else ()
-    return CheckResult(
-        f"backend {backend}: {len(passed)} of {len(statuses)} servers pass {check}", notes=notes
-    )
+    return Finding(f"backend {backend}: {len(passed)} of {len(statuses)} servers pass {check}", notes=notes)

@@ -11,11 +11,12 @@ from gossip.settings.merge import Merged
 from gossip.toml_writer import inline_text
 from lb.config import LbConfig
 from lb.config_loader import RENDER_ONLY
-from lb.daemon.base_config import find_base_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.takeover.import_settings import import_settings
+from lb.site.load import previewed_site
+from lb.site.mode import needs_take_over
 
 
 def explain_balancer(merged: Merged[LbConfig]) -> Iterator[str]:
@@ -36,10 +37,12 @@ def _find_renderer(config: LbConfig) -> Renderer | None:
     found, carried = FileOnDisk(None, None), None
     with suppress(GossipError):
         found = read_from_disk(ConfigFile(config.target, config.validator))
-    if config.take_over and found.is_user_managed and found.content is not None:
-        carried = import_settings(found.content, str(config.sockets.admin)).carried
-    renderer = find_base_config(config, found, carried).renderer
-    return renderer if isinstance(renderer, Renderer) else None
+    if needs_take_over(config, found) and found.content is not None:
+        carried = import_settings(
+            found.content if config.take_over else b"", str(config.sockets.admin)
+        ).carried
+    with previewed_site(config, found, carried) as site:
+        return site.renderer if isinstance(site.renderer, Renderer) else None
 
 
 def _effective_values(config: LbConfig, renderer: Renderer) -> Iterator[str]:

@@ -13,7 +13,7 @@ from gossip.cli.commands.completion import completion
 from gossip.cli.finite_range import FiniteRange
 from gossip.cli.go_flags import SerfCommand, SerfGroup
 from gossip.cli.help import documented
-from gossip.cli.program import DONE, version_option
+from gossip.cli.program import DONE, FAILED, INVALID_USAGE, version_option
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
@@ -106,8 +106,8 @@ def run_balancer(
     """Run the load balancer until SIGINT or SIGTERM stops it.
 
     HAProxy must already run in master-worker mode (haproxy -W -S MASTER_SOCKET -f FILE), unless you pass
-    --start-haproxy. HAProxy keeps serving when gossip-lb exits (see --stop-haproxy-on-exit). SIGHUP reloads
-    the template and the settings.
+    --start-haproxy. HAProxy keeps serving when gossip-lb exits (see --stop-haproxy-on-exit). To apply
+    changed settings, run 'gossip-lb reload' or send SIGHUP.
 
     A setting can also be an environment variable, or a key in the --lb-config file (GOSSIP_LB_CONFIG). The
     systemd unit and the image read /etc/gossip/lb.toml. --listen is GOSSIP_LB_LISTEN, and listen in the table
@@ -118,12 +118,17 @@ def run_balancer(
     if print_config:
         return _print_config(overrides, lb_overrides, config_files, lb_config_file)
 
-    from lb.daemon.fast_start import start_early
+    from lb.daemon.fast_start import start_after_failure, start_early
 
     start_early(flags, lb_config_file)
     from lb.cli.serve import main as start
 
-    return start(overrides, lb_overrides, config_files, lb_config_file)
+    code = start(overrides, lb_overrides, config_files, lb_config_file)
+    if code in (FAILED, INVALID_USAGE) and start_after_failure(lb_overrides, lb_config_file):
+        click.echo(
+            "gossip-lb: started haproxy with its last configuration; its servers are not updated", err=True
+        )
+    return code
 
 
 @documented(
@@ -160,7 +165,8 @@ def check(lb_config_file: Path | None, **flags: object) -> int:
     """Check that the load balancer can run on this host, and report each problem.
 
     Pass the same load balancer settings as to 'gossip-lb run'. Unless you pass --config-path, the service's
-    settings in /etc/gossip/lb.env and lb.toml are included. HAProxy and haproxy.cfg are not modified.
+    settings in /etc/gossip/lb.env and lb.toml are included. HAProxy and haproxy.cfg are not modified. If
+    gossip-lb is running, the output says whether a reload is enough to apply its changed settings.
     """
     from lb.cli.check import check_all
 

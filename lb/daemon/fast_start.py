@@ -6,7 +6,8 @@ started. The agent may itself have to wait for a network address.
 
 Each run saves its HAProxy command line in ``.lb.start``, with a digest of everything that could affect that
 command. If the digest still matches and haproxy.cfg equals the last known good file, the next run starts
-HAProxy at once. The supervisor later adopts the running process.
+HAProxy at once. The supervisor later adopts the running process. If the digest differs, the saved command is
+used only after the run has failed, so that invalid settings do not keep the site down.
 """
 
 import logging
@@ -17,15 +18,22 @@ from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
+import trio
 from msgspec import Struct
 
 from gossip.atomic_file import WRITE_PERMISSION_BITS
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
-from lb.config import LbConfig
 from lb.config_loader import UNIT_MASTER_SOCKET, load_haproxy_access
-from lb.locations import ENVIRONMENT_PREFIX, find_settings_file
+from lb.haproxy.api.client import HAProxy, Sockets
+from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
+from lb.haproxy.files.fallback_config import FallbackConfig
+from lb.haproxy.process.discovery import ProcessRecord
+from lb.haproxy.process.supervisor import Supervisor
+from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
+from lb.locations import ENVIRONMENT_PREFIX, find_settings_file, load_location
 from lb.state_files.directory import Directory, SwapError
+from lb.state_files.lock import DirectoryLock
 from lb.state_files.state_file import StateFile
 
 START_NAME = ".lb.start"
@@ -55,13 +63,16 @@ def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> st
     return sha256(repr(sources).encode("utf-8", "backslashreplace")).hexdigest()
 
 
-def save_start(start: Start, target: Path) -> None:
-    """Save `start` next to `target`.
+def save_start(start: Start | None, target: Path) -> None:
+    """Save `start` next to `target`. None means that gossip-lb does not start HAProxy.
 
     Errors are ignored, because their only effect is that the next run cannot start HAProxy early.
     """
-    with suppress(SwapError):
-        StateFile(Directory(target.parent), START_NAME, Start).save(start)
+    with suppress(SwapError, OSError):
+        if start is None:
+            target.with_name(START_NAME).unlink()
+        else:
+            StateFile(Directory(target.parent), START_NAME, Start).save(start)
 
 
 def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
@@ -70,15 +81,25 @@ def start_early(flags: Mapping[str, object], config_file: Path | None) -> None:
     Errors are ignored here. The normal startup meets the same errors and reports them.
     """
     with suppress(OSError, ValueError, GossipError):
-        lb_flags = {name: value for name, value in flags.items() if name in LbConfig.__struct_fields__}
-        target = load_haproxy_access(lb_flags, config_file).target
+        target = load_location({"config_path": flags.get("config_path")}, config_file, os.environ).target
         start = read_start(target.with_name(START_NAME))
-        if start is not None and start.settings == digest_settings(flags, config_file):
-            logging.disable()
-            try:
-                _start(start, target)
-            finally:
-                logging.disable(logging.NOTSET)
+        if start is None or start.settings != digest_settings(flags, config_file):
+            return
+        if target.read_bytes() == target.with_name(GOOD_NAME).read_bytes():
+            _start(start, target)
+
+
+def start_after_failure(lb_flags: Mapping[str, object], config_file: Path | None) -> bool:
+    """Start HAProxy as the previous run did, with a file that works. Return whether it was started now."""
+    with suppress(ConfigError):
+        if not load_haproxy_access(lb_flags, config_file).start_haproxy:
+            return False
+    with suppress(OSError, ValueError, GossipError):
+        target = load_location({"config_path": lb_flags.get("config_path")}, config_file, os.environ).target
+        start = read_start(target.with_name(START_NAME))
+        has_served = target.with_name(GOOD_NAME).exists()
+        return start is not None and has_served and _start(start, target, may_need_fallback=True)
+    return False
 
 
 def read_start(path: Path) -> Start | None:
@@ -91,35 +112,38 @@ def read_start(path: Path) -> Start | None:
     return StateFile(Directory(path.parent), path.name, Start).load() if is_trusted else None
 
 
-def _start(start: Start, target: Path) -> None:
-    import trio
-
-    from lb.haproxy.api.client import HAProxy, Sockets
-    from lb.haproxy.files.config_file import GOOD_NAME
-    from lb.haproxy.process.discovery import ProcessRecord
-    from lb.haproxy.process.supervisor import Supervisor
-    from lb.state_files.lock import DirectoryLock
-
-    if target.read_bytes() != target.with_name(GOOD_NAME).read_bytes():
-        return
+def _start(start: Start, target: Path, *, may_need_fallback: bool = False) -> bool:
     master = Path(start.master_socket)
     haproxy = HAProxy(Sockets(master, master, Path(start.state_file)))
-    supervisor = Supervisor(
-        start.command,
-        Path(start.config),
-        haproxy.master,
-        ProcessRecord(Path(start.record)),
-        prepare=haproxy.reset_state_file,
-    )
+    file = ConfigFile(target, Validator((start.command[0], "-c", "-f", FILE_PLACEHOLDER)))
+    fallback = FallbackConfig(file)
 
-    async def begin() -> None:
+    def prepare() -> None:
+        haproxy.reset_state_file()
+        if may_need_fallback:
+            with suppress(SwapError):
+                if file.read() is None:  # the last known good file has the operator's lines too
+                    file.write_sibling(target.name, file.read_good() or b"")
+                fallback.install_fallback()
+
+    record = ProcessRecord(Path(start.record))
+    supervisor = Supervisor(start.command, Path(start.config), haproxy.master, record, prepare=prepare)
+
+    async def begin() -> bool:
         async with trio.open_nursery() as nursery:
             await nursery.start(supervisor.run)
+            is_started = bool(supervisor.starts)
+            if is_started and may_need_fallback:
+                is_started = await haproxy.wait_ready()
+                fallback.restore_original()
             nursery.cancel_scope.cancel()  # HAProxy keeps running
+        return is_started
 
     lock = DirectoryLock(target.parent)
     lock.acquire()  # fails if another gossip-lb already manages HAProxy here
+    logging.disable()
     try:
-        trio.run(begin)
+        return trio.run(begin)
     finally:
+        logging.disable(logging.NOTSET)
         lock.release()

@@ -78,6 +78,12 @@ def peer_query(agent: Agent, name: str, payload: bytes, seconds: float = QUERY_T
     )
 
 
+def peer_balancers(agent: Agent, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
+    """Return the other balancers that have `status`. The HAProxy of a failed one may still serve."""
+    own, *others = agent.members()
+    return [member.name for member in others if member.status is status and _is_peer(own, member)]
+
+
 def _is_peer(own: SerfMember, other: SerfMember) -> bool:
     return ROLE in own.tags and other.tags.get(ROLE) == own.tags[ROLE]
 
@@ -97,9 +103,8 @@ class DrainReplication:
         self._save = trio.Event()
 
     def peers(self, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
-        """Return the other balancers that have `status`. The HAProxy of a failed one may still serve."""
-        own, *others = self._agent.members()
-        return [member.name for member in others if member.status is status and _is_peer(own, member)]
+        """Return the other balancers that have `status`."""
+        return peer_balancers(self._agent, status)
 
     def knows(self, member: str) -> bool:
         """Return whether `member` is in the cluster or has been drained before."""

@@ -194,6 +194,7 @@ class BalancerStatus(Struct, frozen=True, kw_only=True):
     problem: Annotated[str, _doc("Why HAProxy is not running the desired configuration")]
     problem_since: Time | None = None
     frozen_because: Annotated[str, _doc("Why haproxy.cfg is not updated; empty unless frozen")] = ""
+    rejected_reload: Annotated[str, _doc("Why the last reload was rejected; empty if it succeeded")] = ""
     obstacle: Annotated[str, _doc("Always empty")] = ""
     advice: Annotated[str, _doc("How to improve the configuration")] = ""
     drifted: Annotated[

@@ -24,6 +24,7 @@ from time import gmtime, strftime
 
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
+from lb.file_watch import is_being_written
 from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
 from lb.haproxy.files.permissions import copy_permissions, hide_from_others
@@ -184,7 +185,7 @@ class ConfigFile:
         Raises:
             RejectedError: `content` is invalid. Nothing was changed.
             ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
-            SwapError: a system call failed.
+            SwapError: a system call failed, or the rest of a write in progress would be lost.
         """
         if loads_script(content) and self._read_optional(COPY_NAME) != (script := SCRIPT.read_bytes()):
             self.write_sibling(COPY_NAME, script)
@@ -198,6 +199,8 @@ class ConfigFile:
                 raise SwapError(f"{candidate} {reason}")
             if may_replace is not None and self.read() not in may_replace:
                 raise ChangedError(f"{self.target} was changed by another process during the update")
+            if may_replace is not None and is_being_written(self.target):
+                raise SwapError(f"another process is still writing {self.target}")
             self._replace(candidate)
         if self.read() != content:
             raise ChangedError(f"{self.target} was changed by another process right after the update")

@@ -13,6 +13,7 @@ import sys
 from pathlib import Path
 
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
+from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import SwapError
 
@@ -29,7 +30,7 @@ class FallbackConfig:
         self._file = file
 
     def install_fallback(self) -> None:
-        """Install the last known good configuration, if one exists and HAProxy rejects the current file.
+        """Install the last known good configuration, if one exists and HAProxy cannot run the current file.
 
         Raises:
             SwapError: the operator's version cannot be saved, or the fallback cannot be written.
@@ -39,6 +40,8 @@ class FallbackConfig:
             return
         try:
             self._file.validate(content)
+            if problem := find_unbindable(good, content):
+                raise RejectedError(problem)  # noqa: TRY301 - HAProxy would reject the file a moment later
         except RejectedError as error:
             backup = self._file.back_up(content, INVALID)
             self._file.write_sibling(REPLACED_NAME, content)

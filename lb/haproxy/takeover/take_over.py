@@ -32,11 +32,11 @@ _LINE_OF_SETTING = {
 """The start of the line in haproxy.cfg that does the same as each setting."""
 
 
-def rejection_message(file: ConfigFile) -> str:
+def rejection_message(target: Path) -> str:
     """Return the error message for a file that gossip-lb did not write and may not replace."""
     return (
-        f"cannot use {file.target}: gossip-lb did not write it (--take-over keeps it as "
-        f"{file.target.name}.{BACKUP}-TIME and replaces it, --backend NAME only adds servers to it; "
+        f"cannot use {target}: gossip-lb did not write it (--take-over keeps it as "
+        f"{target.name}.{BACKUP}-TIME and replaces it, --backend NAME only adds servers to it; "
         "'gossip-lb check' says what would be lost; or choose another --config-path)"
     )
 
@@ -57,7 +57,7 @@ def take_over(
     if found.content is None or not found.is_user_managed:
         return None
     if not allowed:
-        raise ConfigError(rejection_message(file))
+        raise ConfigError(rejection_message(file.target))
     adoption = keep_accepted(import_settings(found.content, admin_socket), refuse)
     for loss in adoption.lost[:MAX_LOGGED_LOSSES]:
         log.warning("not carried over", extra={"file": file.target, "what": str(loss)})

@@ -14,8 +14,8 @@ from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from lb.config import LbConfig
 from lb.config_loader import explained_agent_config, load_lb_config
-from lb.daemon.base_config import find_base_config
 from lb.haproxy.files.origin import FileOnDisk
+from lb.site.load import load_site
 from tests.e2e.pairwise_config.covering import Row, covering_rows
 from tests.e2e.pairwise_config.program import Settings, filled, write_files
 from tests.e2e.pairwise_config.values import all_values
@@ -78,7 +78,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
         if set(parts) & {"lb", "haproxy"}:
             config = load_lb_config(_part(settings, "lb"), None, {})
             if config.template and config.read_plain_template() is not None:
-                find_base_config(config, FileOnDisk(None, None))
+                load_site(config, FileOnDisk(None, None))
     except ConfigError as error:
         return str(error)
     return ""

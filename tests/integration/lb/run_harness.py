@@ -1,7 +1,7 @@
 """Helpers that test_run.py shares with other test modules."""
 
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from functools import partial
 
 import trio
@@ -9,12 +9,16 @@ import trio
 from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import EXIT_LEFT, Agent
+from gossip.ipc.reload_bodies import ReloadResult
 from lb.config import LbConfig
-from lb.config_loader import DEFAULT_TAGS, load_lb_config
-from lb.daemon.daemon import Daemon
+from lb.config_loader import DEFAULT_TAGS, Settings, load_lb_config
+from lb.daemon.daemon import Daemon, open_daemon
+from lb.daemon.reloads import SettingsSource
+from lb.daemon.startup import open_site
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
+from lb.haproxy.files.config_file import ConfigFile
 from tests.support import profile
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
@@ -55,6 +59,7 @@ class Balanced:
         self.site = site
         self.agent: Agent
         self.balancer: Daemon
+        self.config: LbConfig  # what the next reload reads
         self.haproxy = HAProxy(site.sockets, runtime_timeout=30)
         self._nursery = nursery
         self._peers: dict[str, trio.CancelScope] = {}
@@ -71,6 +76,11 @@ class Balanced:
         """End a peer without a leave. From now on, the load balancer's agent detects failures."""
         profile.detect_failures(self.agent)
         self._peers[name].cancel()
+
+    async def reload(self, **more: object) -> ReloadResult:
+        """Reload with the settings that `balancing` would have for these arguments."""
+        self.config = lb_config(self.site, **more)
+        return await self.agent.reloader.reload()
 
     def servers(self) -> list[str]:
         return [place.name.server for place in configured_servers(self.site.config.read_bytes())]
@@ -89,29 +99,33 @@ class Balanced:
             await service.run(config, handle_signals=False, task_status=task_status)
 
 
+def settings_of(config: LbConfig) -> Settings:
+    return Settings(agent_config("lb", DEFAULT_TAGS), config)
+
+
+def prepare(config: LbConfig) -> None:
+    """Take the first step of a start: lock the directory, take the file over, and load the site."""
+    with closing(ConfigFile(config.target, config.validator)) as file:
+        open_site(settings_of(config), file)
+
+
+def opened(config: LbConfig) -> AbstractAsyncContextManager[Daemon]:
+    """Open a load balancer whose settings never change."""
+    return open_daemon(settings_of(config), SettingsSource(lambda _: settings_of(config)))
+
+
 @asynccontextmanager
 async def balancing(site: HAProxySite, **more: object) -> AsyncIterator[Balanced]:
     config = lb_config(site, **more)
-    balancer = Daemon(config, config.plan(allow_loopback=True))
-    inheritance = await trio.to_thread.run_sync(balancer.open)
-    try:
-        await balancer.check()
-        balancer.begin(inheritance)
-        async with trio.open_nursery() as nursery:
-            scene = Balanced(site, nursery)
-            scene.balancer = balancer
-            scene.agent = await nursery.start(
-                partial(
-                    service.run,
-                    agent_config("lb", DEFAULT_TAGS),
-                    observers=[balancer.observe],
-                    panels=balancer.tasks,
-                    handle_signals=False,
-                )
-            )
-            yield scene
-            nursery.cancel_scope.cancel()
-    finally:
-        with trio.CancelScope(shield=True):
-            await balancer.end(EXIT_LEFT)
-        balancer.close()
+    source = SettingsSource(lambda _: settings_of(scene.config))
+    async with open_daemon(settings_of(config), source) as daemon:
+        try:
+            async with trio.open_nursery() as nursery:
+                scene = Balanced(site, nursery)
+                scene.balancer, scene.config = daemon, config
+                scene.agent = await nursery.start(partial(daemon.run, handle_signals=False))
+                yield scene
+                nursery.cancel_scope.cancel()
+        finally:
+            with trio.CancelScope(shield=True):
+                await daemon.end(EXIT_LEFT)

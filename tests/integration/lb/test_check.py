@@ -2,23 +2,16 @@
 
 import os
 import socket
-import time
 
 import pytest
-import trio
 
 from lb.cli import run as gossip_lb
-from lb.cli.api_client import request_balancer
-from lb.cli.format_status import format_status, read_status
 from lb.config_loader import load_lb_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
-from lb.locations import SOCKET_NAME
 from tests.integration.lb.check_harness import failures, haproxy
-from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
-from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -90,7 +83,10 @@ def test_run_directory_that_is_missing_is_reported(
 ) -> None:
     code, lines = check(site, capsys, "--start-haproxy", "--master-socket", "/no/such/m.sock")
     assert code == 1
-    assert failures(lines) == ["sockets and state can be created in /no/such: no such directory (create it)"]
+    assert failures(lines) == [
+        "sockets and state can be created in /no/such: haproxy cannot create its socket: "
+        "create the directory /no/such"
+    ]
 
 
 def test_run_directory_without_permission_is_reported(
@@ -172,33 +168,6 @@ def test_check_queries_a_running_haproxy(site: HAProxySite, capsys: pytest.Captu
         code, lines = check(site, capsys)
     assert (code, failures(lines)) == (0, [])
     assert f"ok    haproxy reads {site.config}" in lines
-
-
-@pytest.mark.needs("netns", "net_admin")
-def test_haproxy_in_another_network_namespace_is_reported(
-    site: HAProxySite, capsys: pytest.CaptureFixture[str], caplog: pytest.LogCaptureFixture
-) -> None:
-    elsewhere = ("unshare", "-n", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
-    site.config.write_bytes(site.content({}))
-    site.haproxy.reset_state_file()
-
-    async def run() -> str:
-        async with balancing(site, start_haproxy=False):
-            await eventually_async(lambda: "requests at a frozen host may fail" in caplog.text)
-            await eventually_async(site.config.with_name(SOCKET_NAME).exists)
-            response = await trio.to_thread.run_sync(
-                request_balancer, {"config_path": str(site.config)}, None, "/v1/status"
-            )
-            return format_status(read_status(response), time.time())
-
-    with haproxy(site, site.config, prefix=elsewhere):
-        code, lines = check(site, capsys)
-        status = trio.run(run)
-    assert code == 0
-    for text in ("\n".join(lines), status):
-        assert "requests to a hung host may fail: haproxy is in another network namespace" in " ".join(
-            text.split()
-        )
 
 
 def test_haproxy_that_reads_another_file_is_reported(

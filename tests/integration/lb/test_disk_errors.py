@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lb.cli.serve import prepare
-from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async

@@ -1,4 +1,4 @@
-"""After a reboot, HAProxy serves even if the agent cannot start. Changed settings disable the fast start."""
+"""After a reboot, HAProxy serves even if the agent cannot start."""
 
 import os
 import socket
@@ -70,7 +70,9 @@ async def test_haproxy_serves_after_a_reboot_although_the_agent_cannot_start(tmp
 @pytest.mark.trio
 @pytest.mark.parametrize("change", ["settings", "file"])
 @pytest.mark.system
-async def test_haproxy_is_not_started_early_if_something_has_changed(tmp_path: Path, change: str) -> None:
+async def test_haproxy_serves_after_a_failed_start_although_something_has_changed(
+    tmp_path: Path, change: str
+) -> None:
     machine = Machine(tmp_path)
     await machine.reboot()
     if change == "settings":
@@ -78,6 +80,18 @@ async def test_haproxy_is_not_started_early_if_something_has_changed(tmp_path: P
     else:
         machine.site.config.write_bytes(machine.site.config.read_bytes() + b"# edited\n")
     assert await machine.code_without_an_address() == 1
+    await machine.lose_haproxy()
+
+
+@pytest.mark.trio
+@pytest.mark.system
+async def test_haproxy_is_not_started_once_the_operator_starts_it(tmp_path: Path) -> None:
+    machine = Machine(tmp_path)
+    await machine.reboot()
+    machine.flags["start-haproxy"] = "false"
+    assert await machine.code_without_an_address() == 1
+    machine.flags["mode"] = "misspelt"
+    assert await machine.code_without_an_address() == 2
     assert await machine.site.haproxy.processes() is None
 
 

@@ -4,13 +4,12 @@ import pytest
 import trio
 
 from gossip.errors import ConfigError
-from lb.cli.serve import prepare
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.render.renderer import Renderer, with_routes
 from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
-from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HAProxySite, web_servers

@@ -13,21 +13,18 @@ import trio
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
-from lb.cli.serve import prepare, run
 from lb.controller import _describe
-from lb.daemon.daemon import Daemon
 from lb.embed import with_agent_listeners
 from lb.haproxy.api.master import Processes
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
-from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.renderer import default_template
 from lb.haproxy.sync.status import Blocker
 from lb.policy.decision import Change, Reason
 from lb.policy.plan import PlanConfig
 from tests.integration.lb.log_events import logged, reasons
-from tests.integration.lb.run_harness import agent_config, balancing, lb_config
+from tests.integration.lb.run_harness import balancing, lb_config, opened
 from tests.support.forked import Forked
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, free_port, is_alive, web_servers
 from tests.support.site import BALANCER
@@ -204,7 +201,6 @@ def test_file_of_somebody_else_is_refused(site: HAProxySite, capsys: pytest.Capt
 async def test_take_over_keeps_the_original_until_there_is_a_server_and_as_a_copy(site: HAProxySite) -> None:
     foreign = foreign_file(site)
     site.config.write_bytes(foreign)
-    prepare(lb_config(site, take_over=True))
     async with balancing(site, take_over=True) as scene:
         await eventually_async(scene.haproxy.processes)
         assert site.config.read_bytes() == foreign
@@ -307,7 +303,7 @@ STEPS = {
 async def test_haproxy_that_does_not_exist_is_found_out_before_gossip_begins(site: HAProxySite) -> None:
     config = lb_config(site, haproxy_binary="/no/such/haproxy", validate_command=("true", "{file}"))
     with pytest.raises(ConfigError, match=r"cannot start /no/such/haproxy: no such program"):
-        await run(agent_config("lb"), config)
+        await opened(config).__aenter__()
 
 
 @pytest.mark.trio
@@ -324,17 +320,13 @@ async def test_loopback_members_are_for_agents_on_loopback_only(site: HAProxySit
     ]
 
 
-def test_nothing_is_left_locked_when_the_start_fails(site: HAProxySite) -> None:
-    config = lb_config(site, validate_command=("false", "{file}"))
-    balancer = Daemon(config, config.plan(allow_loopback=True))
+@pytest.mark.trio
+async def test_nothing_is_left_locked_when_the_start_fails(site: HAProxySite) -> None:
     with pytest.raises(Exception, match="false refused"):
-        balancer.open()
-    config = lb_config(site)
-    balancer = Daemon(config, config.plan(allow_loopback=True))
-    assert balancer.open().origin is FileOrigin.NOWHERE
-    with pytest.raises(ConfigError, match="holds it"):
-        Daemon(config, config.plan(allow_loopback=True)).open()
-    balancer.close()
+        await opened(lb_config(site, validate_command=("false", "{file}"))).__aenter__()
+    async with opened(lb_config(site)):
+        with pytest.raises(ConfigError, match="holds it"):
+            await opened(lb_config(site)).__aenter__()
 
 
 def test_reasons_stay_short() -> None:
@@ -470,8 +462,8 @@ async def test_reload_signal_applies_routes_and_new_backends(site: HAProxySite) 
         running.send_signal(signal.SIGHUP)
         await eventually_async(lambda: "\nbackend new\n" in site.config.read_text())
         await eventually_async(partial(is_ready, site))
-        # The unused backend api stays until a restart.
-        await eventually_async(lambda: "keys=backends" in log_of(site))
+        await eventually_async(lambda: log_of(site).count("changed=backends,routes") == 1)
+        await eventually_async(lambda: "\nbackend api\n" not in site.config.read_text())
         before = site.config.read_bytes()
         config.write_text(config.read_text() + '"c.example" = "web"\n[lb.backend.new]\nbalance = "best"\n')
         running.send_signal(signal.SIGHUP)
@@ -543,11 +535,9 @@ def test_template_with_a_syntax_error_is_a_configuration_error(
 async def test_a_template_that_fails_with_servers_does_not_replace_one_that_works(site: HAProxySite) -> None:
     template = site.directory / "t.j2"
     template.write_text(default_template())
-    config = lb_config(site, template=str(template))
     async with balancing(site, template=str(template)) as scene:
         for mistake in (("server.address", "server.adress"), ("}} check\n", "}} check fall 0\n")):
             template.write_text(default_template().replace(*mistake))
-            with pytest.raises(ConfigError, match="template"):
-                await trio.to_thread.run_sync(scene.balancer.prepare_reload, config)
+            assert "template" in (await scene.reload(template=str(template))).rejected
         await scene.join_server("a", 1)
         await scene.runs("a")

@@ -20,7 +20,7 @@ from gossip.errors import ConfigError
 from lb.certificates.acme import acme_thumbprint
 from lb.cli import run as gossip_lb
 from lb.haproxy.config.pages import MAX_PAGE_BYTES
-from tests.integration.lb.run_harness import Balanced, balancing, lb_config
+from tests.integration.lb.run_harness import Balanced, balancing
 from tests.support.certificates import issue, write_like_certbot
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import accepts_connections, eventually_async
@@ -115,10 +115,10 @@ def settings(text: str) -> dict[str, object]:
 
 async def reload(scene: Balanced, text: str) -> tuple[str, ...]:
     """Apply the settings in `text`, and return the warnings."""
-    fresh = lb_config(scene.site, **settings(text))
-    prepared = await trio.to_thread.run_sync(scene.balancer.prepare_reload, fresh)
-    await scene.balancer.reconfigure(fresh, prepared)
-    return prepared.source.warnings
+    result = await scene.reload(**settings(text))
+    if result.rejected:
+        raise ConfigError(result.rejected)
+    return result.warnings
 
 
 async def test_https_from_no_certificate_to_a_renewal(site: HAProxySite, application: int) -> None:
@@ -176,8 +176,7 @@ async def test_reload_adds_a_backend_and_https_without_a_failed_request(
 ) -> None:
     text = f'[lb.backend.shop]\nhealth_check = "/healthz"\n[lb.routes]\n"{SHOP}" = "shop"\n'
     async with balancing(site, **settings(text)) as scene:
-        # The new backend comes first by name, but must not take over this member, which names no backend.
-        await scene.join_server("a", application)
+        await scene.join("a", **{"svc.shop": str(application)})
         await scene.join("b", **{"svc.api": str(application)})
         await scene.runs("a")
         await until_status(200, site.port, SHOP)
@@ -276,7 +275,7 @@ async def test_a_new_route_does_not_change_a_working_health_check(
 ) -> None:
     text = f'[lb]\nhealth_check = "/healthz"\n[lb.routes]\n"{SHOP}" = "shop"\n'
     async with balancing(site, **settings(text)) as scene:
-        await scene.join_server("a", application)
+        await scene.join("a", **{"svc.shop": str(application)})
         await scene.runs("a")
         routes = '[lb.routes]\n"admin.example.com" = "shop"\n"api.example.com" = "api"'
         (warning,) = await reload(scene, text.replace("[lb.routes]", routes))

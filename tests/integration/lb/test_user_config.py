@@ -10,16 +10,15 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
-from lb.cli.serve import prepare
-from lb.daemon.base_config import shares_file
 from lb.haproxy.config.managed_block import BEGIN, END, has_managed_block, remove_managed_blocks
 from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
+from lb.site.mode import SiteMode, choose_mode
 from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
-from tests.integration.lb.run_harness import balancing, lb_config
+from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.sync.applier_harness import drained
 from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.integration.lb.user_config_harness import FLAGS, get, write
@@ -382,13 +381,16 @@ async def test_unmark_leaves_a_working_static_file(
 
 def test_generated_file_stays_fully_generated(site: HAProxySite) -> None:
     site.config.write_bytes(site.content({}))
-    config = lb_config(site, **FLAGS)
-    file = ConfigFile(site.config, config.validator)
-    assert not shares_file(config, read_from_disk(file))
+
+    def mode(**more: object) -> SiteMode:
+        config = lb_config(site, **more)
+        found = read_from_disk(ConfigFile(site.config, config.validator))
+        return choose_mode(config, found, is_template_plain=False)
+
+    assert mode(**FLAGS) is SiteMode.GENERATED
     write(site)
-    assert shares_file(config, read_from_disk(file))
-    assert not shares_file(lb_config(site, **FLAGS, take_over=True), read_from_disk(file))
-    assert not shares_file(lb_config(site, listen=()), read_from_disk(file)), "no backend was named"
-    assert shares_file(lb_config(site, backends=("web",)), read_from_disk(file)), (
-        "the default's name, but given"
-    )
+    assert mode(**FLAGS) is SiteMode.IN_PLACE
+    assert mode(**FLAGS, take_over=True) is SiteMode.GENERATED
+    assert mode(backends=("web",)) is SiteMode.IN_PLACE, "the default's name, but given"
+    with pytest.raises(ConfigError, match="gossip-lb did not write it"):
+        mode(listen=())

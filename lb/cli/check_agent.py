@@ -1,0 +1,49 @@
+"""The part of ``gossip-lb check`` that concerns the embedded agent, and a load balancer that is running."""
+
+import os
+from collections.abc import Container, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.dry_start import listeners_of, try_start
+from gossip.errors import GossipError
+from gossip.host_port import MAX_PORT
+from gossip.settings.locations import SETTINGS_DIR, why_directory_is_unreadable
+from gossip.settings.merge import Merged
+from lb.cli.api_client import request_balancer
+from lb.config import LbConfig
+from lb.locations import RELOAD_PATH, find_settings_file
+from lb.site.verify import Finding
+
+
+def check_agent(
+    agent: Merged[AgentConfig], config: LbConfig, config_file: Path | None, *, is_running: bool
+) -> Iterator[Finding]:
+    """Try the agent's addresses. If gossip-lb `is_running`, report whether a reload is enough."""
+    if find_settings_file(config_file) is None and (unreadable := why_directory_is_unreadable(os.environ)):
+        yield Finding("the settings can be read", unreadable)
+    preview = None
+    with suppress(GossipError):  # the running gossip-lb may be starting, or too old
+        preview = is_running and request_balancer({"config_path": config.config_path}, None, RELOAD_PATH)
+    skipped: Container[int] = ()
+    if is_running:
+        skipped = preview["agent_ports"] if preview else range(MAX_PORT + 1)
+    elif SETTINGS_DIR not in os.environ:  # outside the service, flags of `run` may replace the defaults
+        skipped = [each.port for key, each in listeners_of(agent.config).items() if key not in agent.origins]
+    problem = ""
+    try:
+        trio.run(try_start, agent.config, skipped)
+    except GossipError as error:
+        problem = str(error)
+    yield Finding("the agent can listen on its addresses", problem)
+    if not preview:
+        return
+    if preview["rejected"]:
+        yield Finding(f"a reload would be rejected: {preview['rejected']}", is_warning=True)
+    elif preview["needs_restart"]:
+        yield Finding(f"restart gossip-lb to apply {', '.join(preview['needs_restart'])}", is_warning=True)
+    else:
+        yield Finding("a reload is enough: no changed setting needs a restart")

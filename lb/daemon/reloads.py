@@ -1,0 +1,107 @@
+"""Connects the agent's reload to the load balancer, so that both accept new settings or neither does."""
+
+import logging
+import os
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+import trio
+from msgspec.structs import replace
+
+from gossip.agent.agent import Agent
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.unit_view import with_edited_variables
+from gossip.agent.dry_start import listeners_of
+from gossip.agent.http.message import Request, Response, Routes, as_json
+from gossip.agent.log.handlers import LEVELS
+from gossip.agent.tasks.reload import Accept, LoadedSettings, changed_keys
+from gossip.errors import ConfigError
+from gossip.ipc.overview_bodies import as_json_object
+from gossip.ipc.reload_bodies import ReloadResult
+from gossip.settings.locations import check_not_removed
+from lb.api.commands import wait_until_applied
+from lb.config_loader import Settings
+from lb.daemon.current_site import CurrentSite
+from lb.haproxy.sync.applier import ConfigApplier
+from lb.locations import RELOAD_PATH
+from lb.site.reload import reloaded_settings
+
+log = logging.getLogger("lb")
+
+
+class SettingsSource(NamedTuple):
+    """Where the settings of a running load balancer come from."""
+
+    load: Callable[[Mapping[str, str]], Settings]  # takes the environment, and blocks
+    digest: str = ""  # of all sources at the start; see `lb.daemon.fast_start`
+    log_handler: logging.Handler | None = None  # follows `log_level`
+
+
+class Reloads:
+    """Loads and applies the settings from `source`. `settings` are those of the start."""
+
+    def __init__(
+        self, settings: Settings, source: SettingsSource, current: CurrentSite, applier: ConfigApplier
+    ) -> None:
+        self.extra_seeds: Sequence[str] = ()  # the peers of the previous run
+        self._file = settings.file
+        self._source = source
+        self._current = current
+        self._applier = applier
+
+    def with_seeds(self, config: AgentConfig) -> AgentConfig:
+        """Return `config` with `extra_seeds` added to `retry_join`.
+
+        If the operator configured no seeds, attempts are unlimited, so that extra seeds never stop the agent.
+        """
+        attempts = config.retry_max_attempts if config.retry_join else 0
+        retry_join = tuple(dict.fromkeys((*config.retry_join, *self.extra_seeds)))
+        return replace(config, retry_join=retry_join, retry_max_attempts=attempts)
+
+    def load(self) -> LoadedSettings:
+        """Read the settings for the agent's `Reloader`. This method blocks."""
+        fresh = self._read(os.environ)
+        return LoadedSettings(fresh.agent, partial(self._apply, fresh))
+
+    def _read(self, environ: Mapping[str, str]) -> Settings:
+        fresh = self._source.load(environ)
+        check_not_removed(self._file, fresh.file)
+        return fresh._replace(agent=self.with_seeds(fresh.agent))
+
+    async def _apply(self, fresh: Settings, accept: Accept) -> ReloadResult:
+        result = await self._current.reload(fresh.lb, accept)
+        self._file = fresh.file
+        if self._source.log_handler is not None:
+            self._source.log_handler.setLevel(LEVELS[fresh.agent.log_level])
+        warnings = (*fresh.warnings, *result.warnings)
+        for warning in warnings:
+            log.warning(warning)
+        return result._replace(warnings=warnings, pending=await wait_until_applied(self._applier))
+
+    def routes(self, agent: Agent) -> Routes:
+        """Return the handlers for ``gossip-lb reload``, and for the preview in ``gossip-lb check``."""
+        reloader = agent.reloader
+        assert reloader is not None, "the agent was started without `load`"
+
+        async def reload(_request: Request) -> Response:
+            return as_json(as_json_object(await reloader.reload()))
+
+        async def preview(_request: Request) -> Response:
+            running = self._current.site.settings
+            try:
+                fresh = await trio.to_thread.run_sync(self._read_with_edited_variables)
+                keys = changed_keys(reloaded_settings(running, fresh.lb), fresh.lb)
+                result = ReloadResult(needs_restart=(*await reloader.restart_keys(fresh.agent), *keys))
+            except ConfigError as error:
+                result = ReloadResult(rejected=str(error))
+            return as_json({**as_json_object(result), "agent_ports": _ports_of(agent.config)})
+
+        return {("POST", RELOAD_PATH): reload, ("GET", RELOAD_PATH): preview}
+
+    def _read_with_edited_variables(self) -> Settings:
+        return self._read(with_edited_variables(os.environ, "lb"))
+
+
+def _ports_of(config: AgentConfig) -> list[int]:
+    return [endpoint.port for endpoint in listeners_of(config).values()]

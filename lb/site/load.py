@@ -1,0 +1,187 @@
+"""Builds a `Site` from settings. Every haproxy.cfg that gossip-lb renders comes from `load_site`.
+
+All functions block. A running load balancer uses a site only once `lb.daemon.current_site` installs it.
+"""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec.structs import replace
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.errors import ConfigError
+from lb.config import LbConfig
+from lb.embed import with_agent_listeners
+from lb.haproxy.config.bind import listeners, peers
+from lb.haproxy.config.includes import FileSet, read_file_set
+from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE, configured_servers
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.process.inspection import environment, files_read_by
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.renderer import ConfigRenderer
+from lb.haproxy.takeover.import_settings import Carried
+from lb.policy.plan import PlanConfig, make_plan
+from lb.policy.validation import WILDCARDS
+from lb.site.host_facts import make_renderer
+from lb.site.https_files import HttpsFiles
+from lb.site.mode import SiteMode, choose_mode
+from lb.site.model import Site
+
+_USED_WITH_ANY_FILE = ("retry_non_idempotent",)
+"""The keys of ``[lb.haproxy]`` that need no warning with a user-managed file."""
+
+
+def load_site(
+    settings: LbConfig,
+    found: FileOnDisk,
+    agent: AgentConfig | None = None,
+    previous: Site | None = None,
+    *,
+    carried: Carried | None = None,
+    scratch: Path | None = None,
+) -> Site:
+    """Return the site for `settings` and the haproxy.cfg that was `found` on disk.
+
+    Args:
+        settings: the load balancer's settings.
+        found: haproxy.cfg and the last known good file.
+        agent: the settings of the embedded agent, whose listeners must not become servers.
+        previous: the site that is in effect, if any.
+        carried: as for `LbConfig.render_for_host`.
+        scratch: a directory for the copies of certificates, instead of the directory of haproxy.cfg.
+
+    Raises:
+        ConfigError: a file cannot be read or used, or the operator's own lines would be lost.
+    """
+    template = settings.read_plain_template()
+    mode = choose_mode(settings, found, is_template_plain=template is not None)
+    user_config = found.content if mode is SiteMode.IN_PLACE else template
+    renderer: ConfigRenderer
+    https = None
+    if user_config is None:
+        try:
+            files = find_files(settings, previous)
+        except ConfigError:
+            files = FileSet()  # a template's servers do not depend on the other files
+        generated, warnings = make_renderer(settings, found, files, carried)
+        https = _open_https(settings, previous, scratch)
+        renderer = generated.with_https(https.current if https else None)
+    else:
+        files = find_files(settings, previous)
+        renderer, warnings = _user_config_renderer(settings, mode, user_config, files)
+    plan = settings.plan() if agent is None else with_agent_listeners(agent, settings.plan())
+    plan = _with_static_entries(plan, renderer, files)
+    return Site(settings, mode, renderer, plan, files, user_config, https, warnings)
+
+
+@contextmanager
+def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | None) -> Iterator[Site]:
+    """Yield the site without writing to its directory. With `carried`, it is the site after a take-over."""
+    if carried is not None:
+        settings = replace(settings, take_over=True)
+    with TemporaryDirectory() if settings.https.certificates else nullcontext() as scratch:
+        yield load_site(settings, found, carried=carried, scratch=Path(scratch) if scratch else None)
+
+
+def find_files(settings: LbConfig, previous: Site | None) -> FileSet:
+    """Read HAProxy's other configuration files. While HAProxy is down, they are those of `previous`.
+
+    Raises:
+        ConfigError: one of the files cannot be read.
+    """
+    paths = files_read_by(settings.sockets.existing_master(), settings.target)
+    variables = _variables_of(settings)
+    if previous is not None:
+        known = previous.files
+        variables = variables or known.variables
+        if not paths and known.is_known:
+            paths = (*(f.path for f in known.above), settings.target, *(f.path for f in known.below))
+    return read_file_set(paths, settings.target, variables, is_alone=settings.start_haproxy)
+
+
+def _variables_of(settings: LbConfig) -> Mapping[str, str] | None:
+    """Return HAProxy's environment without the digest variables, or None if it is unknown."""
+    found = environment(settings.sockets.existing_master())
+    if not found and settings.start_haproxy:
+        found = dict(os.environ)  # HAProxy will inherit it
+    digests = (DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE)
+    return None if found is None else {name: value for name, value in found.items() if name not in digests}
+
+
+def _open_https(settings: LbConfig, previous: Site | None, scratch: Path | None) -> HttpsFiles | None:
+    if not settings.https.certificates:
+        return None
+    if previous is not None and previous.settings.https == settings.https:
+        return previous.https
+    return HttpsFiles(settings.https, scratch or settings.target.parent, settings.target.parent)
+
+
+def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: FileSet) -> PlanConfig:
+    """Return `plan` so that no member gets one of HAProxy's own listeners, or the name of a static server."""
+    content = renderer.render(make_plan([], plan).plan)
+    own = {
+        (listener.host or WILDCARDS[0], listener.port)
+        for text in (content, *(file.content for file in files.others))
+        for listener in (*listeners(text, files.variables), *peers(text, files.variables))
+    }
+    servers = configured_servers(content)
+    static = {(s.name.backend, s.host, s.port): s.name.server for s in servers if s.host is not None}
+    return replace(
+        plan,
+        own_listeners=plan.own_listeners | own,
+        reserved_names=plan.reserved_names | {server.name.server for server in servers},
+        static_servers=static if isinstance(renderer, ManagedBlockRenderer) else {},
+    )
+
+
+def _user_config_renderer(
+    config: LbConfig, mode: SiteMode, content: bytes, files: FileSet
+) -> tuple[ManagedBlockRenderer, tuple[str, ...]]:
+    """Return the renderer for the operator's haproxy.cfg, and a warning for each setting that it ignores."""
+    path = config.template or config.config_path
+    flags = {
+        "--listen": config.listen,
+        "--route": config.routes,
+        "--stats-bind": config.stats_bind,
+        "--health-check": config.health_check,
+        "--trusted-proxy": config.trusted_proxies,
+        **{
+            key: getattr(config, key)
+            for key in ("health_check_interval", "error_page_503", "proxy_protocol_from")
+        },
+    }
+    if ignored := [flag for flag, value in flags.items() if value]:
+        kind = "flag" if ignored[0].startswith("--") else "setting"
+        raise ConfigError(
+            f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the {kind}"
+        )
+    if config.https.certificates:
+        raise ConfigError(f"[lb.https] has no effect on {path}: write the bind line into that file instead")
+    tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]
+    if tables:
+        raise ConfigError(
+            f"{tables[0]} has no effect on {path}, except for max_unavailable, eject and wait_for_server: "
+            "write its other settings into that file"
+        )
+    variable = MANAGED_BLOCK_DIGEST_VARIABLE if mode is SiteMode.IN_PLACE else DIGEST_VARIABLE
+    try:
+        renderer = ManagedBlockRenderer(
+            content,
+            config.backends,
+            config.render,
+            files=files,
+            variable=variable,
+            has_weights=config.weight_tag is not None,
+        )
+    except ConfigError as error:
+        raise ConfigError(f"cannot add servers to {path}: {error}") from error
+    unused = [
+        f"{key} in [lb.haproxy]" for key in config.haproxy.written_keys if key not in _USED_WITH_ANY_FILE
+    ]
+    unused += ["stats_auth"] if config.stats_auth else []
+    return renderer, tuple(
+        f"{setting} has no effect on {path}: write it into that file" for setting in unused
+    )

@@ -1,0 +1,44 @@
+"""Decides which settings a running load balancer uses after a reload. This module does no I/O."""
+
+from msgspec.structs import replace
+
+from gossip.agent.tasks.reload import changed_keys
+from gossip.errors import ConfigError
+from gossip.settings.setting import live_settings
+from lb.config import LbConfig
+from lb.haproxy.render.renderer import Renderer
+from lb.site.model import Site
+
+LIVE_SETTINGS = live_settings(LbConfig)
+"""Settings that a reload changes in a running load balancer; all others need a restart."""
+_ROUTING = ("routes", "backends")
+_SERVER_CHOICE = ("role", "role_tag", "port_tag", "default_port", "backend_tag", "allowed_networks")
+
+
+def reloaded_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:
+    """Return `fresh`, but with the `running` values of the settings that need a restart.
+
+    Raises:
+        ConfigError: the new routes would lead to servers that the old settings have chosen.
+    """
+    changed = changed_keys(running, fresh)
+    routing, choice = ([key for key in keys if key in changed] for keys in (_ROUTING, _SERVER_CHOICE))
+    if routing and choice:
+        raise ConfigError(
+            f"{routing[0]} and {choice[0]} must change together, and {choice[0]} needs a restart: "
+            "restart gossip-lb"
+        )
+    return replace(running, **{key: getattr(fresh, key) for key in LIVE_SETTINGS})
+
+
+def interim_settings(running: Site, fresh: Site) -> LbConfig | None:
+    """Return the `running` settings plus the new HTTP backends, or None if no request can move to those."""
+    before, after = running.settings, fresh.settings
+    added = [name for name in after.http_backends if name not in before.backends]
+    moves_requests = before.routes != after.routes or before.backends[0] != after.backends[0]
+    if not (added and moves_requests and isinstance(fresh.renderer, Renderer)):
+        return None
+    # The new backends get their health checks now, although their routes come later.
+    tables = {name: table for name, table in fresh.renderer.config.backend.items() if name in added}
+    backends = type(before.backends)((*before.backends, *added))
+    return replace(before, backends=backends, backend=before.backend | tables)

@@ -1,0 +1,165 @@
+"""Finds the problems of a `Site` that only HAProxy or this host can reveal. All functions block.
+
+``gossip-lb check`` prints all findings. `STOP_A_START` and `STOP_A_RELOAD` say which kinds stop gossip-lb. A
+start needs fewer checks, because HAProxy keeps its last good configuration if it rejects the new one.
+"""
+
+import os
+from collections.abc import Callable, Collection, Iterator
+from enum import Enum, auto
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from gossip.errors import ConfigError, GossipError
+from lb.config import LbConfig
+from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.files.config_file import ConfigFile, RejectedError
+from lb.haproxy.process.inspection import shares_network_namespace
+from lb.haproxy.process.port_check import find_unbindable
+from lb.haproxy.render.lint import ring_notes
+from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.render.template_check import check_template
+from lb.haproxy.takeover.import_settings import Carried
+from lb.policy.plan import Plan, make_plan
+from lb.site.mode import SiteMode
+from lb.site.model import Site
+
+
+class Check(Enum):
+    """The kinds of problem that `verify` finds."""
+
+    SYNTAX = auto()
+    PORTS = auto()
+    SOCKET_DIRECTORIES = auto()
+    PERMISSIONS = auto()
+
+
+STOP_A_START = (Check.SOCKET_DIRECTORIES,)
+STOP_A_RELOAD = (Check.SYNTAX, Check.PORTS)
+
+
+class Finding(NamedTuple):
+    """The result of one check.
+
+    `problem` is empty if the check passed. `notes` are printed in either case. `is_warning` marks a setup
+    that works but is probably not what the operator intended.
+    """
+
+    what: str
+    problem: str = ""
+    notes: tuple[str, ...] = ()
+    is_warning: bool = False
+
+
+class Candidate(NamedTuple):
+    """A site, and the `content` that it would give `file`. `running` is what HAProxy runs, if it runs."""
+
+    site: Site
+    file: ConfigFile
+    content: bytes
+    running: bytes | None = None
+
+
+def render_candidate(site: Site, plan: Plan | None) -> bytes:
+    """Render the file to verify, with sample servers unless the operator's lines may name those of `plan`.
+
+    Raises:
+        ConfigError: the template does not work with servers.
+    """
+    if site.mode is SiteMode.GENERATED or plan is None:
+        return check_template(site.renderer, site.plan, str(site.settings.sockets.admin))
+    return site.renderer.render(plan)
+
+
+def verify(candidate: Candidate, checks: Collection[Check]) -> Iterator[Finding]:
+    """Yield the findings of `checks`."""
+    if Check.SYNTAX in checks:
+        yield _check_syntax(candidate)
+    site, _, content, running = candidate
+    # HAProxy's validation accepts a port that is in use, and every later update would then fail.
+    if Check.PORTS in checks and shares_network_namespace(site.settings.sockets.existing_master()):
+        problem = find_unbindable(running, content, site.files.variables)
+        yield Finding("haproxy can listen on the configured addresses", problem)
+    if Check.SOCKET_DIRECTORIES in checks:
+        yield from _check_socket_directories(site)
+    if Check.PERMISSIONS in checks:
+        yield from _check_permissions(site.settings)
+
+
+def require(candidate: Candidate, checks: Collection[Check]) -> None:
+    """Raise `ConfigError` for the first of `checks` that fails."""
+    for finding in verify(candidate, checks):
+        if finding.problem:
+            raise ConfigError(finding.problem)
+
+
+def _check_syntax(candidate: Candidate) -> Finding:
+    site, file, content, _ = candidate
+    what, validate = "haproxy accepts the generated configuration", partial(_validate, file, site.settings)
+    try:
+        warnings = validate(content)
+    except RejectedError as error:
+        if site.user_config is None:
+            return Finding(
+                what, f"cannot use the {'template' if site.settings.template else 'settings'}: {error}"
+            )
+        problem = str(error)
+        try:  # The file as the operator wrote it has other line numbers.
+            validate(site.user_config)
+        except GossipError as own_error:
+            problem = str(own_error).replace(str(file.target), str(site.user_config_path))
+        return Finding(what, problem)
+    except GossipError as error:
+        return Finding(what, str(error))
+    rings = ring_notes((content, *(other.content for other in site.files.others)))
+    return Finding(what, notes=(*(f"haproxy warns: {line}" for line in warnings), *rings))
+
+
+def _check_socket_directories(site: Site) -> Iterator[Finding]:
+    """Yield each missing directory. HAProxy would only say that it cannot bind a socket."""
+    settings = site.settings
+    sockets = [settings.sockets.master] if settings.start_haproxy else []
+    if settings.start_haproxy or site.mode is not SiteMode.GENERATED:  # a managed block may add this socket
+        sockets.append(settings.sockets.admin)
+    for directory in dict.fromkeys(socket.parent for socket in sockets if not socket.parent.is_dir()):
+        problem = f"haproxy cannot create its socket: create the directory {directory}"
+        yield Finding(f"sockets and state can be created in {directory}", problem)
+
+
+def _check_permissions(settings: LbConfig) -> Iterator[Finding]:
+    sockets = settings.sockets
+    own = (sockets.master.parent, sockets.admin.parent) if settings.start_haproxy else ()
+    for directory in dict.fromkeys((*filter(Path.is_dir, own), sockets.state_file.parent)):
+        problem = ""
+        if not directory.is_dir():
+            problem = "no such directory (create it)"
+        elif not os.access(directory, os.W_OK | os.X_OK):
+            problem = "permission denied (this user must be allowed to write there)"
+        yield Finding(f"sockets and state can be created in {directory}", problem)
+
+
+def carried_lines_validator(file: ConfigFile, settings: LbConfig) -> Callable[[Carried], str]:
+    """Return a function that validates the lines of a take-over. It returns the error, or "" if they pass."""
+
+    def find_error(carried: Carried) -> str:
+        try:
+            renderer = Renderer(settings.render_for_host(carried), settings.read_template())
+            _validate(file, settings, renderer.render(make_plan((), settings.plan()).plan))
+        except GossipError as error:
+            return str(error)
+        return ""
+
+    return find_error
+
+
+def _validate(file: ConfigFile, settings: LbConfig, content: bytes) -> tuple[str, ...]:
+    """Call `ConfigFile.validate`, also before the first start has created the state file."""
+    if settings.sockets.state_file.exists():
+        return file.validate(content)
+    with TemporaryDirectory() as directory:
+        # A missing state file causes a warning, which `zero-warning` turns into an error.
+        state = Path(directory, "state")
+        state.write_bytes(EMPTY_STATE)
+        return file.validate(content.replace(str(settings.sockets.state_file).encode(), bytes(state)))
