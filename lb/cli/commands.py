@@ -24,6 +24,11 @@ HELD, BROKEN = 3, 4
 _STATUS_EXIT_CODES = {"held": HELD, "broken": BROKEN}
 NOT_REACHED = {1: "gossip-lb cannot be reached, or cannot carry out the request."}
 UNKNOWN_CHANGE = {**NOT_REACHED, 2: "The ID is not in the history, or a flag or setting is invalid."}
+RELOAD_EXIT_CODES = {
+    **NOT_REACHED,
+    2: "The reload was rejected and nothing has changed, or a flag is invalid.",
+    HELD: "The settings were accepted, but HAProxy does not run them yet, for example during a freeze.",
+}
 DRAIN_EXIT_CODES = {
     **NOT_REACHED,
     2: "No member has this name, or a flag or setting is invalid.",
@@ -114,6 +119,30 @@ def diff(
 
     path = f"/v1/diff/{change}" if other is None else f"/v1/diff/{change}-{other}"
     _show(path, format_diff, output_format, lb_config_file, flags)
+
+
+@documented("gossip-lb reload", exit_codes=RELOAD_EXIT_CODES, option_groups=CLIENT_OPTIONS)
+@click.command(cls=SettingsCommand, settings=_socket_flags)
+@format_option
+@lb_config_option
+def reload(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
+    """Make the load balancer read its settings and its template again, and wait until HAProxy runs them.
+
+    The output names the changed settings, and those that need a restart. With the packages, run 'systemctl
+    reload gossip-lb', which also reads lb.env.
+    """
+    from gossip.agent.config.systemd_unit import RPC_SOCKET
+    from gossip.cli.reload_report import report_reload
+    from gossip.cli.rpc_options import connected
+    from gossip.ipc.reload_bodies import ReloadResult
+    from lb.cli.api_client import request_balancer
+    from lb.locations import RELOAD_PATH
+
+    if path := os.environ.get(RPC_SOCKET):  # the unit's own process, whatever its flags and settings are now
+        with connected(f"unix:{path}", "", doing="reloading") as client:
+            return report_reload(client.reload(), output_format)
+    response = request_balancer(flags, lb_config_file, RELOAD_PATH, "POST")
+    return report_reload(ReloadResult(*map(response.get, ReloadResult.__annotations__)), output_format)
 
 
 @documented("gossip-lb freeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
@@ -250,4 +279,4 @@ release = copy(unfreeze)
 """The former name of ``unfreeze``. It keeps working, but is not listed."""
 release.name, release.hidden = "release", True
 
-COMMANDS = (status, plan, history, diff, freeze, unfreeze, release, rollback, drain, undrain)
+COMMANDS = (status, plan, history, diff, reload, freeze, unfreeze, release, rollback, drain, undrain)

@@ -172,6 +172,7 @@ def _state(status: CommandStatus, now: float) -> list[str]:
         ("waiting for", status.waits_for),
         ("what to do", status.remedy),
         (_problem_title(status, now), status.problem),
+        ("reload rejected", status.rejected_reload),
         ("advice", status.advice),
     ):
         lines += paragraph(f"{title}: {text}") if text else []

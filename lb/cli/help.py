@@ -19,6 +19,7 @@ COMMAND_TABLE: CommandTable = {
         "diff": "Show what a change did to haproxy.cfg",
     },
     "Operate": {
+        "reload": "Apply changed settings, and report the result",
         "drain": "Stop traffic to a member until 'undrain'",
         "undrain": "Resume traffic to a member after 'drain'",
         "freeze": "Stop updating HAProxy until 'unfreeze'",
