@@ -62,8 +62,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(optionalhook=True)
-def pytest_xdist_auto_num_workers() -> int:
+def pytest_xdist_auto_num_workers() -> int | None:
     """Choose the workers of `-n auto` for the cores that this process may use, also in a container."""
+    if "PYTEST_XDIST_AUTO_NUM_WORKERS" in os.environ:
+        return None  # xdist reads the variable
     cores: float = len(os.sched_getaffinity(0))
     with suppress(OSError, ValueError):  # without a limit, the quota is "max"
         quota, period = map(int, CPU_QUOTA.read_text().split())
