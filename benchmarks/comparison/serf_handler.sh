@@ -18,7 +18,7 @@ defaults
     retries 3
     option redispatch 1
     retry-on conn-failure empty-response
-    default-server inter 500ms fastinter 100ms fall 2 rise 1 observe layer4 error-limit 3 on-error mark-down
+    default-server inter 2s fastinter 50ms downinter 500ms fall 5 rise 1 observe layer4 error-limit 1 on-error fastinter
 frontend http
     bind $3
     default_backend web

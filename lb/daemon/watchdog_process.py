@@ -36,8 +36,10 @@ class WatchdogProcess:
         assert self._process.stdin is not None, "the watchdog has no pipe"
         sockets = self._haproxy.sockets
         heartbeat = watchdog.Heartbeat(str(sockets.admin), str(sockets.state_file), servers)
-        with trio.fail_after(WATCHDOG_TIMEOUT), suppress(trio.BrokenResourceError):
+        with trio.move_on_after(WATCHDOG_TIMEOUT) as sending, suppress(trio.BrokenResourceError):
             await self._process.stdin.send_all(heartbeat.encode())
+        if sending.cancelled_caught:
+            await self.stop()  # the pipe may have half a line, so the next heartbeat starts a new process
 
     async def stop(self) -> None:
         """Wait until the watchdog has ended the ejections. In a container, it would not outlive gossip-lb."""

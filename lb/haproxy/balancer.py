@@ -91,6 +91,7 @@ class HAProxyBalancer:
         # A drain lets clients with a session through. Other servers stay drained, so that their checks go on.
         disabled |= {each for each in held.unresponsive if self._has_sessions(each.backend)}
         when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
+        self._target.admin_states.keep(_names(held.absent))
         self._target.admin_states.disable(
             _names(disabled), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
         )

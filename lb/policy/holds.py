@@ -15,6 +15,7 @@ class HeldServers(NamedTuple):
     unknown: frozenset[Server] = frozenset()  # gossip has not mentioned their members since the start
     fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
     unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
+    absent: frozenset[Server] = frozenset()  # see `lb.policy.absent_servers`
 
 
 def holds_by_server(member: MemberState) -> dict[ServerKey, tuple[Hold, ...]]:

@@ -22,6 +22,7 @@ from gossip.serf.effects import Effect, MemberJoined, MemberReaped, MemberUpdate
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import NameConflict
+from lb.policy.absent_servers import AbsentServers
 from lb.policy.decision import Decision, Note, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.dry_run import Forecast, forecast
 from lb.policy.health import HealthByServer
@@ -54,6 +55,7 @@ UNSEEN_HOLD_TIME = 60.0
 class Evaluation(Struct, frozen=True):
     """The result of a `PendingDecision`, for `Reconciler.commit`."""
 
+    now: float
     decision: Decision | None
     planned: Planned | None  # the plan for `decision`
     planner: Planner
@@ -85,6 +87,7 @@ class Reconciler:
     """
 
     __slots__ = (
+        "_absent",
         "_began",
         "_candidate",
         "_causes",
@@ -129,6 +132,7 @@ class Reconciler:
         self._registrations: tuple[Registration, ...] = ()
         self._removed_backends: set[str] = set()  # by `reconfigure`, since the last `prepare`
         self._members: dict[str, MemberState] = {}
+        self._absent = AbsentServers()
         self._failures = UnexplainedFailures()
         self._reported = ReportedCauses()
         self._causes: Mapping[ServerKey, Sequence[Exclusion]] = {}
@@ -242,6 +246,7 @@ class Reconciler:
             self.plan.select(unseen),
             self.plan.select(self._servers.fallbacks),
             self.plan.select({key for key, cause in self.draining.items() if cause is Cause.UNRESPONSIVE}),
+            self._absent.at(now),
         )
 
     @property
@@ -329,6 +334,7 @@ class Reconciler:
         decision = servers.handle_timeout(inputs, now)
         planned = None if decision is None else planner.plan(decision.members)
         return Evaluation(
+            now,
             decision,
             planned,
             planner,
@@ -356,7 +362,9 @@ class Reconciler:
                 self._failures.forget(change.member)
         before = self.plan
         self._use(decision.members, planned)
-        return PlanStep(decision, before, self.plan)
+        step = PlanStep(decision, before, self.plan)
+        self._absent.note_step(step, evaluation.now)
+        return step
 
     def next_deadline(self) -> float:
         """Return the latest time to call `handle_timeout`."""

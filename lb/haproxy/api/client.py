@@ -14,7 +14,7 @@ reload, and only the worker's Runtime API can report what is loaded. A reload ha
 
 import os
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Set
 from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
@@ -40,6 +40,8 @@ from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
+HUNG_TIMEOUT = 15.0
+"""Seconds without a response after which a worker counts as hung, rather than as short of CPU time."""
 REROUTE_TIMEOUT = 0.3
 """Seconds to wait for the master before giving up on rerouting the requests of old workers."""
 STATE_MODE = 0o644
@@ -108,6 +110,14 @@ class HAProxy:
             return await self.runtime.identity()
         except HAProxyError:
             return None
+
+    async def is_hung(self) -> bool:
+        """Return whether the worker does not even respond within `HUNG_TIMEOUT`."""
+        try:
+            await CommandSocket(self.sockets.admin, HUNG_TIMEOUT).ask("show info")
+        except HAProxyError:
+            return True
+        return False
 
     async def wait_ready(self) -> bool:
         """Wait until a newly started HAProxy responds. Return False if the reload timeout expires first."""
@@ -231,7 +241,10 @@ class HAProxy:
             return str(error)
 
     async def describe_server_mismatch(
-        self, config: ParsedConfig, backends: Collection[str] | None = None
+        self,
+        config: ParsedConfig,
+        backends: Collection[str] | None = None,
+        removed: Set[ServerName] = frozenset(),
     ) -> str:
         """Describe how the worker's servers differ from the servers in `config`. Return "" if they match.
 
@@ -241,10 +254,10 @@ class HAProxy:
         Raises:
             HAProxyError: the worker does not respond.
         """
-        difference = await self.compare(config, await self.runtime.table(backends))
-        return (
-            await self.describe_server_mismatch(config) if difference and backends is not None else difference
-        )
+        difference = await self.compare(config, await self.runtime.table(backends), removed)
+        if difference and backends is not None:
+            return await self.describe_server_mismatch(config, None, removed)
+        return difference
 
     async def lacks_servers(self, config: ParsedConfig) -> bool:
         """Return whether `config` has servers that the worker cannot send requests to until a reload."""
@@ -254,11 +267,10 @@ class HAProxy:
             return False
         return await offload(len(table.addresses), lacks_servers, config, table)
 
-    async def compare(self, config: ParsedConfig, table: ServerTable) -> str:
-        """Describe how `table` differs from the servers in `config`. Extra drained servers are ignored."""
-        return await offload(
-            max(len(config.addresses), len(table.addresses)), describe_difference, config, table
-        )
+    async def compare(self, config: ParsedConfig, table: ServerTable, removed: Set[ServerName]) -> str:
+        """Return what `describe_difference` returns, without blocking on a large site."""
+        size = max(len(config.addresses), len(table.addresses))
+        return await offload(size, describe_difference, config, table, removed)
 
     async def old_requests(self, current: WorkerView) -> Counter[ServerName]:
         """Return the requests in flight in the workers that are older than the one that `current` shows.

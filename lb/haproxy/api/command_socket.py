@@ -44,6 +44,10 @@ class NotListeningError(UnreachableError):
     """No process listens on the socket: HAProxy is not running, or its master is reloading."""
 
 
+class TimedOutError(UnreachableError):
+    """HAProxy has not responded in time. It may only be short of CPU time."""
+
+
 class CommandSocket:
     """Sends commands to the HAProxy socket at `path`, and waits `timeout` seconds for each response.
 
@@ -107,7 +111,7 @@ class CommandSocket:
             with trio.fail_after(timeout) as scope:
                 yield scope
         except trio.TooSlowError:
-            raise UnreachableError(f"haproxy at {self.path} did not answer within {timeout:g} s") from None
+            raise TimedOutError(f"haproxy at {self.path} did not answer within {timeout:g} s") from None
         except (OSError, trio.BrokenResourceError) as error:
             is_absent = isinstance(error, FileNotFoundError | ConnectionRefusedError)
             error_type = NotListeningError if is_absent else UnreachableError

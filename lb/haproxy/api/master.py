@@ -32,6 +32,10 @@ class ReloadError(HAProxyError):
     """A reload was requested and failed. The old worker keeps running."""
 
 
+class ReloadTimeoutError(ReloadError):
+    """No new worker appeared in time. The machine may only be busy."""
+
+
 class Processes(Struct, frozen=True):
     """The parsed response to ``show proc``.
 
@@ -131,7 +135,7 @@ class Master:
                 current = await self._poll(before)
                 if current is not None:
                     return current
-        raise ReloadError("haproxy did not start a new worker in time")
+        raise ReloadTimeoutError("haproxy did not start a new worker in time")
 
     async def _request_reload(self, deadline: float) -> str:
         """Send ``reload`` until the master accepts it. Return the response, or "" if there is none."""

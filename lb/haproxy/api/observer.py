@@ -29,7 +29,7 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import parse_identity
 from lb.offload import offload
 from lb.policy.error_rate import ErrorRates
-from lb.policy.view import WorkerView
+from lb.policy.view import ServerName, WorkerView
 
 IDLE_INTERVAL = 1.0
 """Seconds between two polls for a task that needs a view only if something has happened."""
@@ -70,12 +70,14 @@ class WorkerObserver:
         latest: the result of the last poll. Its identity is None if that poll has failed.
         listeners: are called with the result of each poll, while some task is waiting in `next_view`.
         error_rates: are updated with each reading.
+        hidden: the servers that count as deleted, and that views omit once they have no requests.
     """
 
     def __init__(self, socket: CommandSocket) -> None:
         self.latest = WorkerView()
         self.listeners: list[Callable[[WorkerView], Awaitable[None]]] = []
         self.error_rates = ErrorRates()
+        self.hidden: frozenset[ServerName] = frozenset()
         self._socket = socket
         self._view = WorkerView()  # the last reading that succeeded
         self._failure: tuple[float, HAProxyError] | None = None  # the start of the last reading, if it failed
@@ -222,6 +224,10 @@ class WorkerObserver:
         return True
 
     async def _use(self, view: WorkerView) -> None:
+        if idle := {name for name in self.hidden if name in view.servers and not view.servers[name].requests}:
+            view = replace(
+                view, servers={name: each for name, each in view.servers.items() if name not in idle}
+            )
         await offload(len(view.servers), self.error_rates.observe, view)
         self._view = view
 

@@ -5,7 +5,7 @@ servers are compared. Backends that the file does not define are ignored, becaus
 that the same HAProxy loads.
 """
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
@@ -16,11 +16,15 @@ from lb.policy.view import ServerName
 MAX_NAMED_SERVERS = 5
 
 
-def describe_difference(config: ParsedConfig, table: ServerTable) -> str:
-    """Describe how `table` differs from `config`, or return "". Extra drained servers are ignored."""
+def describe_difference(config: ParsedConfig, table: ServerTable, removed: Container[ServerName] = ()) -> str:
+    """Describe how `table` differs from `config`, or return "".
+
+    Extra servers are ignored if they are drained, or if gossip-lb has `removed` them but not deleted them yet.
+    """
     expected, running = _expected(config), table.addresses
     complete = config.proxies if config.managed is None else ()
     extra = [name for name in running if name not in expected and name.backend in complete]
+    extra = [name for name in extra if name not in removed]
     parts = {
         "missing": [name for name in expected if name not in running],
         "not in the file": [name for name in extra if table.states[name] is not AdminState.DRAIN],

@@ -51,6 +51,10 @@ class RejectedError(SwapError):
     """The candidate is too large, or HAProxy rejected it. The target is unchanged."""
 
 
+class ValidationTimeoutError(RejectedError):
+    """The validation did not finish in time, so the candidate may well be valid."""
+
+
 class ChangedError(SwapError):
     """Another process changed the target during the swap. The target has that process's content."""
 
@@ -308,7 +312,10 @@ class ConfigFile:
         self._hide(fd, name, content)
 
     def _validate(self, candidate: Path) -> None:
-        problem = self._validator.check(candidate, shown_as=self.target)
+        try:
+            problem = self._validator.check(candidate, shown_as=self.target)
+        except TimeoutError as error:
+            raise ValidationTimeoutError(str(error)) from None
         if problem is not None:
             raise RejectedError(problem)
 

@@ -74,6 +74,9 @@ class Validator:
         """Return None if the command accepts `candidate`. Otherwise return the reason as one line.
 
         The reason refers to the real file, `shown_as`, instead of the temporary `candidate`.
+
+        Raises:
+            TimeoutError: the command did not finish in time, and was killed.
         """
         files = self._files_for(candidate, shown_as)
         command = self._command_for(candidate, files)
@@ -117,7 +120,7 @@ class Validator:
                 "stopped: it runs as another user (use a command that runs as the same user as gossip-lb)"
             )
         if not in_time:
-            return f"{command[0]} did not finish validating {shown_as} within {self.timeout:g} s"
+            raise TimeoutError(f"{command[0]} did not finish validating {shown_as} within {self.timeout:g} s")
         if process.returncode == 0:
             self.warnings = _warnings(bytes(output), candidate, shown_as)
             return None

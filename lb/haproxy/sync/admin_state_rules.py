@@ -84,7 +84,7 @@ def _decide(name: ServerName, state: AdminState, facts: _Facts) -> tuple[AdminSt
         return state, _Owner.OPERATOR
     if _has_lost_operators_state(name, facts):
         return facts.manual[name], _Owner.OPERATOR
-    if name in facts.to_disable and name not in facts.retired:
+    if name in facts.to_disable:
         return AdminState.MAINT, _Owner.GOSSIP_LB
     if name in facts.to_drain or name in facts.retired:
         return AdminState.DRAIN, _Owner.GOSSIP_LB

@@ -1,9 +1,9 @@
 """Keeps each server's administrative state (ready, drain or maint) right. No other module sets these states.
 
 The policy says which servers to drain. A server that has been removed from the configuration is drained too,
-until its last request has ended and it can be deleted. A server under a hold goes into maintenance, which
-also keeps clients with a cookie away. A state that an operator has set in HAProxy always
-wins.
+until its last request has ended. It is then deleted, or kept in maintenance if it may be back soon. A server
+under a hold goes into maintenance, which also keeps clients with a cookie away. A state that an operator has
+set in HAProxy always wins.
 
 HAProxy does not say who set a state. So every state is recorded in ``.lb.worker`` before its command is sent,
 and any state that is not in that record is an operator's. `lb.haproxy.sync.admin_state_rules` has the rules.
@@ -78,6 +78,7 @@ class AdminStates:
             maxlen=MAX_RECENT
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
+        self.kept: frozenset[ServerName] = frozenset()  # are not deleted after their removal
         self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf
@@ -127,10 +128,20 @@ class AdminStates:
         self._undecided, self._awaits_decision = frozenset(undecided), False
         self.invalidate()
 
+    def keep(self, servers: Iterable[ServerName]) -> None:
+        """Keep exactly these servers in the worker, in maintenance, while the plan lacks them."""
+        with self._noticing_changes():
+            self.kept = frozenset(servers)
+
+    @property
+    def _absent(self) -> frozenset[ServerName]:
+        return self.kept.intersection(self._removed)
+
     async def _to_disable(self, record: WorkerRecord) -> set[ServerName]:
         undecided = set(record.disabled) if self._undecided is None else {*self._undecided, *self._removed}
         wanted = {*self._disabled, *undecided.intersection(record.disabled)}
-        if waiting := self._when_idle.difference(record.disabled):
+        wanted = wanted.difference(record.retired) | self._absent
+        if waiting := (self._when_idle | self._absent).difference(record.disabled):
             servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
             wanted -= {name for name in waiting if name in servers and servers[name].requests}
         return wanted
@@ -151,6 +162,7 @@ class AdminStates:
     def _noticing_changes(self) -> Iterator[None]:
         before = self.drained
         yield
+        self._haproxy.observer.hidden = self._absent
         if self.drained != before:
             self.invalidate()
 
@@ -166,8 +178,10 @@ class AdminStates:
     async def is_settled(self) -> bool:
         """Return whether the last reconciliation has left nothing to do until something changes."""
         record = await self._store.read()
-        awaits_maintenance = self._when_idle.difference(record.disabled, dict(record.manual))
-        is_pending = self._unconfirmed or record.retired or record.in_transition or awaits_maintenance
+        parked = self._absent.intersection(record.retired)
+        awaits_maintenance = (self._when_idle | parked).difference(record.disabled, dict(record.manual))
+        awaits_commands = {*record.retired, *record.in_transition} - parked
+        is_pending = self._unconfirmed or awaits_commands or awaits_maintenance
         return self._saved is not None and not is_pending
 
     async def set_by_operator(self) -> Mapping[ServerName, AdminState]:
@@ -387,12 +401,12 @@ class AdminStates:
         Raises:
             HAProxyError: the worker does not respond.
         """
-        if not (await self._store.read()).retired:
+        if self.kept.issuperset((await self._store.read()).retired):
             return
         async with self.lock:
-            removed = (await self._store.read()).retired
+            removed = [name for name in (await self._store.read()).retired if name not in self.kept]
             with self._commanding(removed):
                 await self._haproxy.runtime.delete(removed)
             present = (await self._haproxy.runtime.table({name.backend for name in removed})).addresses
-            removed = (await self._store.read()).retired
-            await self._store.update(retired=tuple(name for name in removed if name in present))
+            retired = (await self._store.read()).retired
+            await self._store.update(retired=tuple(name for name in retired if name in present))

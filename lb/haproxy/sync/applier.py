@@ -13,7 +13,8 @@ takes `CheckCertificates` and then `Reload`.
 
 If HAProxy rejects the file, haproxy.cfg and the worker stay as they are. If the reload fails, `Rollback`
 restores the last configuration that worked, unless haproxy.cfg is user-managed. In both cases the rejected
-configuration is retried with exponential backoff, and a different configuration is tried at once.
+configuration is retried with exponential backoff, which starts at a second after a timeout. A different
+configuration is tried at once.
 
 A round starts when the desired configuration or a certificate file changes, when a new worker appears, and
 every ``reconcile_interval``. So one loop repairs a crash, a manual edit, and a reload by another process.
@@ -35,13 +36,15 @@ from msgspec.structs import replace
 from gossip.backoff import Backoff
 from gossip.phrases import shortened
 from gossip.settings.duration import Seconds
-from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
+from lb.haproxy.api.command_socket import HAProxyError, TimedOutError, UnreachableError
+from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.files.config_file import ChangedError, RejectedError, content_digest
+from lb.haproxy.files.config_file import ChangedError, RejectedError, ValidationTimeoutError, content_digest
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import has_same_user_lines
 from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
 from lb.haproxy.sync.next_action import (
+    TIMEOUT_RETRY_DELAY,
     Action,
     ApplierSettings,
     ApplierState,
@@ -300,7 +303,7 @@ class ConfigApplier:
             case Confirm():
                 return await self._confirm(this_round, self._certificate_problem(observed))
             case UpdateServers():
-                await self._update_servers(action.update, this_round)
+                return await self._update_servers(action.update, this_round)
             case CheckCertificates():
                 await self._check_certificates(action.digest, this_round.desired)
             case WriteFile():
@@ -347,16 +350,22 @@ class ConfigApplier:
         elif observed.update is not None and observed.update.is_done:
             await self._target.admin_states.cancel_removals(observed.update.config)
 
-    async def _update_servers(self, update: ServerUpdate, this_round: _Round) -> None:
+    async def _update_servers(self, update: ServerUpdate, this_round: _Round) -> float | None:
         self._state = replace(self._state, updates=self._state.updates + 1)
         if update.is_trusted and update.config.content == this_round.desired.content:
             self._dequeue(this_round.desired)
-        if await self._target.updater.perform(update):
+        try:
+            has_worked = await self._target.updater.perform(update)
+        except TimedOutError as error:
+            self._report(Blocker.SLOW_WORKER, str(error))
+            return TIMEOUT_RETRY_DELAY
+        if has_worked:
             self._target.admin_states.invalidate()  # a returning server may have been drained when it left
             if update.is_trusted:
                 # Save the configuration now, because the next runtime update is computed from the saved copy.
                 # haproxy.cfg may be written much later, or never.
                 await self._save(update.config, this_round.reason or "", is_new=True)
+        return None
 
     async def _write_file(
         self, present: bytes | None, this_round: _Round, *, needs_reload: bool
@@ -373,7 +382,7 @@ class ConfigApplier:
             return 0.0  # the next round saves a copy of the manual edit first
         except SwapError as error:
             failure = "configuration rejected" if isinstance(error, RejectedError) else "swap failed"
-            return self._reject(desired, f"{failure}: {error}")
+            return self._reject(desired, f"{failure}: {error}", error)
         return None if needs_reload else await self._confirm(this_round)
 
     async def _check_certificates(self, digest: str, desired: DesiredConfig) -> None:
@@ -401,14 +410,14 @@ class ConfigApplier:
             self._report(Blocker.UNREACHABLE, str(error))
             return self._settings.reconcile_interval
         except SwapError as error:
-            return self._reject(desired, f"swap failed: {error}")
+            return self._reject(desired, f"swap failed: {error}", error)
         except HAProxyError as error:
             is_user_managed = target.changes.is_user_managed
             if is_user_managed and (await target.changes.inspect_file(desired.content))[0] != desired.content:
                 # The operator has edited haproxy.cfg again, so HAProxy read that edit and not `desired`.
                 return 0.0
             alert = self._last_alert()
-            delay = self._reject(desired, f"{error}; haproxy says: {alert}" if alert else str(error))
+            delay = self._reject(desired, f"{error}; haproxy says: {alert}" if alert else str(error), error)
             self._state = replace(self._state, needs_rollback=not is_user_managed)
             return delay if is_user_managed else None
         return await self._confirm(this_round)
@@ -507,12 +516,14 @@ class ConfigApplier:
         await self._target.running.save_as_good(config)
         return await self._on_applied(config, reason, is_new)
 
-    def _reject(self, desired: DesiredConfig, reason: str) -> float:
+    def _reject(self, desired: DesiredConfig, reason: str, cause: Exception) -> float:
         """Record that `desired` does not work, and return the seconds until the next round."""
         attempts = 1
         if self.rejected is not None and self.rejected.content == desired.content:
             attempts += self.rejected.attempts
-        delay = Backoff(self._settings.retry_delay, self._settings.max_retry_delay).delay(attempts)
+        is_timeout = isinstance(cause, ValidationTimeoutError | ReloadTimeoutError)
+        first_delay = TIMEOUT_RETRY_DELAY if is_timeout else self._settings.retry_delay
+        delay = Backoff(first_delay, self._settings.max_retry_delay).delay(attempts)
         rejected = RejectedConfig(desired.content, reason, attempts, trio.current_time() + delay)
         self._state = replace(self._state, rejected=rejected)
         self._report(Blocker.REJECTED, reason)

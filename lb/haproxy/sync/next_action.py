@@ -12,7 +12,7 @@ rule that applies wins:
 5. The operator is editing haproxy.cfg, or this configuration was rejected a moment ago: `Wait`.
 6. haproxy.cfg differs: `WriteFile`. The file never waits for the reload, because another process may reload
    HAProxy at any time.
-7. The last reload was too recent, or too many old workers are still busy: `Wait`.
+7. The worker is only slow, the last reload was too recent, or too many old workers are still busy: `Wait`.
 8. Otherwise: `Reload`.
 """
 
@@ -22,12 +22,14 @@ from msgspec import Struct
 
 from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
-from lb.haproxy.sync.running_config import Mismatch
+from lb.haproxy.sync.running_config import Mismatch, MismatchKind
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.status import Blocker
 
 MAX_UPDATES = 2
 """Runtime updates for one desired configuration in a row. If the worker still differs, it is reloaded."""
+TIMEOUT_RETRY_DELAY = 1.0
+"""Seconds until a step that has timed out is repeated. A timeout says nothing about the configuration."""
 OLD_WORKERS_POLL_INTERVAL = 0.5
 NEW_SERVERS_TIMEOUT = 2.0
 """Longest wait for old workers, in seconds, if new servers or certificates need the reload."""
@@ -188,6 +190,8 @@ def _write_delay(
 
 
 def _reload_delay(observed: Observation, state: ApplierState, settings: ApplierSettings) -> Wait | None:
+    if observed.mismatch is not None and observed.mismatch.kind is MismatchKind.SLOW_RESPONSE:
+        return Wait(Blocker.SLOW_WORKER, TIMEOUT_RETRY_DELAY)
     remaining = state.reloaded_at + settings.min_reload_interval - observed.now
     if observed.old_workers >= settings.max_old_workers:
         waited = 0.0 if state.crowded_since is None else observed.now - state.crowded_since

@@ -24,7 +24,7 @@ from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
-from lb.policy.view import WorkerIdentity
+from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
@@ -38,6 +38,7 @@ class MismatchKind(Enum):
     """How a worker differs from a configuration."""
 
     NO_RESPONSE = auto()
+    SLOW_RESPONSE = auto()  # the worker is alive, but too slow for a comparison
     DIGEST = auto()
     UNTRUSTED = auto()
     SERVERS = auto()  # the worker did run the configuration, and its servers have been changed since
@@ -101,8 +102,12 @@ class RunningConfig:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
         if not await self.is_trusted(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = await self._haproxy.compare(config, table)
+        difference = await self._haproxy.compare(config, table, await self.removed())
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
+
+    async def removed(self) -> frozenset[ServerName]:
+        """Return the servers that the worker may still have, although its configuration lacks them."""
+        return frozenset((await self._store.read()).retired)
 
     async def identify(self, table: ServerTable) -> tuple[ParsedConfig, bool] | None:
         """Return the configuration whose digest `table` has, and whether its worker is trusted with it.

@@ -6,11 +6,12 @@ gossip-lb may crash after any step, so the steps have this order:
 2. Send the commands.
 3. Make the worker report the new digest.
 
-If anything fails, the worker is no longer trusted, and a reload of the same configuration repairs it.
+If a command fails, the worker is no longer trusted, and a reload of the same configuration repairs it. After
+a timeout, the update is continued later, as after a crash.
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from enum import StrEnum
 
 import trio
@@ -19,17 +20,17 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
 from lb.haproxy.api.server_commands import ServerChange, Version
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.running_config import RunningConfig
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
 from lb.offload import offload
-from lb.policy.view import WorkerIdentity
+from lb.policy.view import ServerName, WorkerIdentity
 
 log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 
@@ -58,19 +59,28 @@ class RuntimeUpdater:
         self._haproxy = haproxy
         self._running = running
         self._admin_states = admin_states
+        self._kept: Mapping[ServerName, ServerLine] = {}  # the last lines of `AdminStates.kept`
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
         """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
         identified = await self._running.identify(table)
         if identified is None:
             return None
+        running, is_trusted = identified
+        lines = (
+            (name, running.servers.get(name) or self._kept.get(name)) for name in self._admin_states.kept
+        )
+        self._kept = {name: line for name, line in lines if line is not None}
         size = max(len(desired.servers), len(table.addresses))
-        return await offload(size, _closest_update, desired, table, *identified)
+        return await offload(size, _closest_update, desired, table, running, is_trusted, self._kept)
 
     async def perform(self, update: ServerUpdate) -> bool:
         """Send the commands of `update`, and return whether they worked.
 
         If not, the worker needs a reload.
+
+        Raises:
+            TimedOutError: the worker is slow, and may have executed some of the commands.
         """
         try:
             with trio.CancelScope(shield=True):
@@ -83,6 +93,8 @@ class RuntimeUpdater:
                     update = await self.plan(update.config, table) or update
                     await self._send(update, table)
                 await self._admin_states.delete_removed()
+        except TimedOutError:
+            raise
         except HAProxyError as error:
             self._running.distrust(update.worker)
             log.warning("cannot change servers by commands: reloading", extra={"reason": str(error)})
@@ -102,9 +114,8 @@ class RuntimeUpdater:
             await self._running.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
-            # The comparison below would take a removed server in maintenance for one that an operator added.
-            await runtime.delete([n for n in change.removed if table.states.get(n) is AdminState.MAINT])
-        if difference := await self._haproxy.describe_server_mismatch(update.config, ()):
+        removed = await self._running.removed()
+        if difference := await self._haproxy.describe_server_mismatch(update.config, (), removed):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:
@@ -112,11 +123,17 @@ class RuntimeUpdater:
 
 
 def _closest_update(
-    desired: ParsedConfig, table: ServerTable, running: ParsedConfig, is_trusted: bool
+    desired: ParsedConfig,
+    table: ServerTable,
+    running: ParsedConfig,
+    is_trusted: bool,
+    kept: Mapping[ServerName, ServerLine],
 ) -> ServerUpdate | None:
     try:
         for config in _targets(desired, running, table.version):
-            change = find_change(running, config, table.addresses, table.version, is_certain=is_trusted)
+            change = find_change(
+                running, config, table.addresses, table.version, is_certain=is_trusted, kept=kept
+            )
             if change is not None:
                 # Even without a change of servers, a trusted worker must get the new digest.
                 needs_digest = is_trusted and not _is_same(config, running, is_desired=config is desired)

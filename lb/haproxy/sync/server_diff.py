@@ -11,6 +11,7 @@ intermediate file: the running configuration with the desired servers. The modul
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
+from types import MappingProxyType
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -110,17 +111,20 @@ def find_change(
     version: Version = COOKIES_SINCE,
     *,
     is_certain: bool = True,
+    kept: Mapping[ServerName, ServerLine] = MappingProxyType({}),
 ) -> ServerChange | None:
     """Return the runtime changes that turn `running` into `wanted`, or None if a reload is needed.
 
     `present` holds the servers that the worker actually has, if runtime commands may have changed them.
     `is_certain` says whether the worker is known to have loaded `running`. If not, a server in `present` that
     only `wanted` lists is assumed to have the options in `wanted`. A change that this HAProxy `version` is
-    known to reject needs a reload.
+    known to reject needs a reload. `kept` has the lines of removed servers that the worker may still have.
     """
     if running.other_lines != wanted.other_lines:
         return None
     servers = running.servers if is_certain else {**wanted.servers, **running.servers}
+    if returned := {name: line for name, line in kept.items() if wanted.servers.get(name) == line}:
+        servers = {**returned, **servers}
     if present is not None:
         servers = dict(_as_present(servers, present))
     difference = _compare(servers, wanted, version)

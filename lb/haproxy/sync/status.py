@@ -24,6 +24,7 @@ class Blocker(Enum):
     REJECTED = auto()
     RECENT_RELOAD = auto()
     OLD_WORKERS = auto()
+    SLOW_WORKER = auto()
     UNREACHABLE = auto()  # the file is right, and HAProxy reads it when it is back
 
 

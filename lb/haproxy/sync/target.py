@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ConfigFile
@@ -63,6 +63,12 @@ class SyncTarget:
             table, mismatch = await self._compare_worker(desired, is_full=is_full)
             if is_written and change is None:
                 change = await self._find_server_change(desired, mismatch)
+        except TimedOutError as error:
+            # The slow test is worth its time only if the next step would be a reload.
+            is_hung = is_written and await self.haproxy.is_hung()
+            mismatch = Mismatch(
+                MismatchKind.NO_RESPONSE if is_hung else MismatchKind.SLOW_RESPONSE, str(error)
+            )
         except HAProxyError as error:
             mismatch = Mismatch(MismatchKind.NO_RESPONSE, str(error))
         else:

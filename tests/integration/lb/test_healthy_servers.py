@@ -70,7 +70,7 @@ async def test_request_that_times_out_is_not_retried(site: HAProxySite) -> None:
         listeners = await nursery.start(partial(trio.serve_tcp, work, 0, host=HOST))
         port = listeners[0].socket.getsockname()[1]
         content = site.content({"a": port, "b": port, "c": port, "d": port})
-        quick = content.replace(b"timeout server 30s", b"timeout server 500ms")
+        quick = content.replace(b"timeout server 50s", b"timeout server 500ms")
         assert quick != content
         async with site.running(quick):
             await eventually_async(partial(_is_checked, site))

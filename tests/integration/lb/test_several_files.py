@@ -83,7 +83,7 @@ async def test_settings_in_another_file_are_not_overridden_before_or_after_an_ed
         assert "timeout check" not in text
         assert "stats socket" not in text
         assert "default-server inter 700ms\n" in text
-        assert "inter 500ms" not in text
+        assert "fastinter" not in text
         edit(head, "timeout check 10s", "retries 7")
         edit(head, " inter 700ms", " maxconn 70")  # with an interval of the operator's, no timeout is added
         await eventually_async(lambda: "timeout check" in site.config.read_text())

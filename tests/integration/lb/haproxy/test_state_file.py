@@ -72,7 +72,7 @@ async def after_reload(
     """
 
     def file(lines: str) -> bytes:
-        base = site.content({"other": 1}).replace(b"default-server inter 500ms", b"default-server inter 50ms")
+        base = site.content({"other": 1}).replace(b"default-server inter 2s", b"default-server inter 50ms")
         added = ("timeout connect 60s", "timeout check 60s", *lines.split("; "))  # for `pending_check`
         return base + "".join(f"    {line}\n" for line in added).encode()
 

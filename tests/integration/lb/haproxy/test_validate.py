@@ -138,14 +138,15 @@ def test_command_running_as_another_user_gives_a_result_or_a_clear_error(command
 
 
 def test_hanging_command_is_killed(candidate: Path) -> None:
-    reason = shell("sleep 600 & sleep 600", timeout=0.2).check(candidate, shown_as=TARGET)
-    assert reason == "sh did not finish validating /somewhere/haproxy.cfg within 0.2 s"
+    with pytest.raises(
+        TimeoutError, match=r"sh did not finish validating /somewhere/haproxy\.cfg within 0\.2 s"
+    ):
+        shell("sleep 600 & sleep 600", timeout=0.2).check(candidate, shown_as=TARGET)
 
 
 def test_command_that_closes_its_output_and_hangs_is_killed(candidate: Path) -> None:
-    reason = shell("exec >&- 2>&-; sleep 60", timeout=0.2).check(candidate, shown_as=TARGET)
-    assert reason is not None
-    assert "within 0.2 s" in reason
+    with pytest.raises(TimeoutError):
+        shell("exec >&- 2>&-; sleep 60", timeout=0.2).check(candidate, shown_as=TARGET)
 
 
 def test_child_processes_are_killed_before_the_result_is_returned(candidate: Path) -> None:
@@ -156,9 +157,8 @@ def test_child_processes_are_killed_before_the_result_is_returned(candidate: Pat
 
 
 def test_endless_output_is_limited_in_time_and_memory(candidate: Path) -> None:
-    reason = shell("exec yes", timeout=0.3).check(candidate, shown_as=TARGET)
-    assert reason is not None
-    assert "within 0.3 s" in reason
+    with pytest.raises(TimeoutError):
+        shell("exec yes", timeout=0.3).check(candidate, shown_as=TARGET)
 
 
 @pytest.mark.parametrize("excess", [0, 1])

@@ -5,6 +5,8 @@ import signal
 
 import pytest
 
+from lb.policy.traffic.findings import Kept
+from lb.status.backends import KEPT_BECAUSE
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.load import Http, Load, Traffic
 from tests.support.site import STATIC, TIMEOUT, Balancer, Site
@@ -20,7 +22,7 @@ def wait_for_warning(balancer: Balancer, text: str) -> None:
 
 def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
     with Site(tmp_path) as site:
-        balancer = site.add_balancer("[lb.backend.web]\neject = false\n")
+        balancer = site.add_balancer()
         operator = CliRunner(balancer.config, capsys)
         good, bad = site.add_host(application=STATIC), site.add_host()
         site.wait_until_idle()
@@ -51,7 +53,7 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
                     assert operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}
                     assert (
                         operator.status()["servers"][1]["detail"]
-                        == "not ejected, because ejection is off for it"
+                        == "not ejected, because " + KEPT_BECAUSE[Kept.OFF]
                     )
                     assert metric(balancer, 'gossip_lb_backend_kept_servers{backend="web",reason="off"}') == 1
             eventually(lambda: good.gossip("top").stdout.startswith("CRITICAL  web: "), TIMEOUT, "top")
@@ -78,7 +80,7 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
 
 def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tmp_path, capsys):
     with Site(tmp_path) as site:
-        active, standby = site.add_balancer(), site.add_balancer()
+        active, standby = site.add_balancer("[lb.backend.web]\neject = true\n"), site.add_balancer()
         operator = CliRunner(active.config, capsys)
         site.add_host(application=STATIC)
         bad = site.add_host()

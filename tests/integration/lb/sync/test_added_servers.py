@@ -29,7 +29,7 @@ B = ServerName("web", "b")
 
 
 def with_options(content: bytes, options: str) -> bytes:
-    return renew_digest(content.replace(b"on-error mark-down", f"on-error mark-down {options}".encode()))
+    return renew_digest(content.replace(b"on-error fastinter", f"on-error fastinter {options}".encode()))
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
-from tests.support.real_haproxy import HOST, HAProxySite, web_servers
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 A, B, C = (ServerName("web", name) for name in "abc")
@@ -132,7 +132,8 @@ async def test_a_state_that_ended_unobserved_comes_back_only_in_another_worker(s
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it_is_back(site):
-    async with web_servers("a", "b", delay=3.0) as ports, trio.open_nursery() as nursery:
+    gate = Gate()
+    async with web_servers("a", "b", gate=gate) as ports, trio.open_nursery() as nursery:
         both, alone = site.content(ports), site.content({"a": ports["a"]})
 
         async def request() -> None:
@@ -157,6 +158,7 @@ async def test_a_server_that_left_with_a_request_in_flight_has_its_state_when_it
             applier.want(desired(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
+            gate.open()
             nursery.cancel_scope.cancel()
 
 
@@ -171,6 +173,7 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
             applier.want(desired(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
+            gate.open()
             applier._target.admin_states.drain(())
 
             async def is_ready() -> bool:

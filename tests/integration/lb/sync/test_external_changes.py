@@ -123,7 +123,7 @@ async def test_held_edit_stays_and_stops_our_swaps_until_it_is_gone(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     content, newer = site.content({"a": 1}), site.content({"a": 1, "b": 2})
-    edited = content.replace(b"timeout server 30s", b"timeout server 90s")
+    edited = content.replace(b"timeout server 50s", b"timeout server 90s")
     async with site.running(content), applying(site, HOLD) as applier:
         applier.want(desired(content, "start"))
         await settled(site)

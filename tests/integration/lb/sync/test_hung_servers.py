@@ -1,4 +1,4 @@
-"""Requests stuck on an unresponsive server: when they fail over to another server, and when they stay."""
+"""An unresponsive server keeps its requests. New requests avoid it only if its whole host hangs."""
 
 import socket
 from collections.abc import AsyncIterator
@@ -16,12 +16,12 @@ from lb.policy.view import ServerName
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import Retry, eventually_async
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio, pytest.mark.system]  # the probes have real timeouts
 SILENT = ServerName("web", "silent")
 POLLS = 10
-"""A failover needs about three polls once all its signals agree."""
+"""A drain needs about three polls once all its signals agree."""
 
 
 @asynccontextmanager
@@ -57,37 +57,26 @@ async def assert_requests_stay(scene: Balanced, *, more: bool = True) -> None:
     assert await waiting_requests(scene) >= before + more
 
 
-@pytest.mark.needs("net_admin")
-async def test_requests_fail_over_from_a_hung_host_until_it_recovers(
+async def test_new_requests_avoid_a_hung_host_until_it_recovers(
     site: HAProxySite, caplog: pytest.LogCaptureFixture
 ) -> None:
     def logged() -> list[str]:
         return [r.getMessage() for r in caplog.records if getattr(r, "event", "") == "lb.silent"]
 
     with socket.create_server((HOST, 0)) as frozen:  # the kernel accepts connections that are never read
-        async with with_unresponsive_server(site, frozen.getsockname()[1]) as (scene, load):
+        async with with_unresponsive_server(site, frozen.getsockname()[1]) as (scene, _):
             scene.crash("silent")
             await eventually_async(logged, 60)
-            load.stop()
-            await eventually_async(lambda: load.tally.sent == load.tally.answered + load.tally.failed)
-            assert load.tally.failures == {}
-            assert (await scene.haproxy.observer.view()).servers[SILENT].is_drained
+            async for attempt in Retry():
+                with attempt:
+                    assert (await scene.haproxy.observer.view()).servers[SILENT].is_drained
+            await assert_requests_stay(scene, more=False)
             frozen.close()  # connections are now refused, which counts as a response
             await eventually_async(lambda: len(logged()) == 2)
             assert logged()[1] == "silent server answers again"
 
 
-@pytest.mark.system
-async def test_hung_host_keeps_the_requests_that_haproxy_would_not_retry(site: HAProxySite, caplog) -> None:
-    settings = {"haproxy": {"defaults_lines": ["retry-on conn-failure"]}}
-    with socket.create_server((HOST, 0)) as frozen:
-        async with with_unresponsive_server(site, frozen.getsockname()[1], **settings) as (scene, _):
-            scene.crash("silent")
-            await eventually_async(lambda: "server and agent are silent" in caplog.text, 60)
-            await assert_requests_stay(scene, more=False)
-
-
-@pytest.mark.parametrize("is_down", [pytest.param(False, marks=pytest.mark.system), True], ids=["UP", "DOWN"])
+@pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])
 async def test_only_server_keeps_its_requests(site: HAProxySite, is_down: bool) -> None:
     async with balancing(site) as scene, trio.open_nursery() as nursery:
         with socket.create_server((HOST, 0)) as frozen:
@@ -111,7 +100,6 @@ async def test_server_with_a_live_agent_keeps_its_requests(site: HAProxySite) ->
             await assert_requests_stay(scene)
 
 
-@pytest.mark.system
 async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: HAProxySite) -> None:
     async def respond_only_to_probes(stream: trio.SocketStream) -> None:
         if (await stream.receive_some()).startswith(b"OPTIONS"):

@@ -129,7 +129,7 @@ async def test_a_fallback_must_pass_a_check_although_its_backend_has_no_other_se
 
 
 async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
-    aborts = {"on-error mark-down": "on-marked-down shutdown-sessions"}
+    aborts = {"on-error fastinter": "on-marked-down shutdown-sessions"}
     gate = Gate()
     async with held_site(site, STICKY | aborts, gate) as held:
 

@@ -8,8 +8,8 @@ from tests.integration.lb.run_harness import balancing
 from tests.support.real_haproxy import Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-TIMEOUTS = 3
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio, pytest.mark.system]  # the checks have real timeouts
+TIMEOUTS = 6
 """One more than HAProxy needs to mark a server DOWN."""
 
 

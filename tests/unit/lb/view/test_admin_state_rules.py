@@ -187,7 +187,7 @@ def test_an_operators_drain_right_after_a_hold_is_kept():
 
 def test_a_removed_server_is_drained_and_keeps_an_operators_state_for_its_return():
     before = WorkerRecord(retired=(A,), manual=((A, MAINT),))
-    commands, after = required_commands(before, {A: READY}, to_drain=(), appeared=[A], to_disable=[A])
+    commands, after = required_commands(before, {A: READY}, to_drain=(), appeared=[A])
     assert commands == {A: DRAIN}
     assert after.manual == before.manual
 

@@ -1,0 +1,68 @@
+"""The server of a failed member leaves haproxy.cfg, and waits in the worker for the member's return."""
+
+import pytest
+
+from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.config.parser import renew_digest
+from lb.policy.view import ServerName
+from tests.integration.lb.sync.applier_harness import applying, desired, full_rounds, runs
+from tests.integration.lb.sync.external_changes_harness import command
+from tests.support.real_haproxy import web_servers
+from tests.support.waiting import Retry
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+B = ServerName("web", "b")
+
+
+async def remove_b(site, applier, alone):
+    """Remove the server b as the balancer does after a failure, and wait until it is in maintenance."""
+    states = applier._target.admin_states
+    states.keep([B])
+    states.note_plan([B], parse_config(alone).addresses)
+    applier.want(desired(alone, "b failed"))
+    async for attempt in Retry():
+        with attempt:
+            assert site.config.read_bytes() == alone
+            assert (await site.haproxy.runtime.table()).states[B] is AdminState.MAINT
+    await full_rounds(applier)
+
+
+@pytest.mark.parametrize("balance", ["roundrobin", "source"])
+async def test_a_server_returns_with_the_operators_weight_and_without_a_reload(site, balance):
+    async with web_servers("a", "b") as ports:
+        contents = (site.content(each) for each in (ports, {"a": ports["a"]}))
+        both, alone = (renew_digest(each.replace(b"roundrobin", balance.encode())) for each in contents)
+        async with site.running(both), applying(site) as applier:
+            applier.want(desired(both, "start"))
+            await full_rounds(applier)
+            worker = await site.haproxy.identity()
+            await command(site, f"set server {B} weight 0")
+            await remove_b(site, applier, alone)
+            assert B not in (await site.haproxy.observer.view()).servers
+            applier._target.admin_states.note_plan([], parse_config(both).addresses)
+            applier.want(desired(both, "b arrived"))
+            await runs(site, both)
+            async for attempt in Retry():
+                with attempt:
+                    view = (await site.haproxy.observer.view()).servers[B]
+                    assert (view.status, view.weight) == ("UP", 0)
+            assert await site.haproxy.identity() == worker
+
+
+async def test_a_server_that_is_no_longer_kept_is_deleted_without_a_reload_also_after_a_restart(site):
+    both, alone = site.content({"a": 1, "b": 2}), site.content({"a": 1})
+    async with site.running(both):
+        async with applying(site) as applier:
+            applier.want(desired(both, "start"))
+            await full_rounds(applier)
+            worker = await site.haproxy.identity()
+            await remove_b(site, applier, alone)
+        async with applying(site) as applier:
+            applier._target.admin_states.keep([])
+            applier.want(desired(alone, "start"))
+            await full_rounds(applier)
+            async for attempt in Retry():
+                with attempt:
+                    assert B not in (await site.haproxy.runtime.table()).states
+        assert await site.haproxy.identity() == worker
