@@ -78,13 +78,14 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     bind: Annotated[
         str,
         Setting(
-            "Address to listen on for gossip, over both TCP and UDP.",
+            "Address to listen on for gossip, over both TCP and UDP. Without a host: all IPv4 and IPv6 "
+            "addresses.",
             "--bind",
             "HOST[:PORT]",
             Serf.FLAG,
             refine=listener_text,
         ),
-    ] = f"0.0.0.0:{GOSSIP_PORT}"
+    ] = f":{GOSSIP_PORT}"
     advertise: Annotated[
         str,
         Setting(

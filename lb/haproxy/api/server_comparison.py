@@ -19,7 +19,7 @@ MAX_NAMED_SERVERS = 5
 def describe_difference(config: ParsedConfig, table: ServerTable, removed: Container[ServerName] = ()) -> str:
     """Describe how `table` differs from `config`, or return "".
 
-    Extra servers are ignored if they are drained, or if gossip-lb has `removed` them but not deleted them yet.
+    Extra servers are ignored if they are drained, or are `removed` and only await their deletion.
     """
     expected, running = _expected(config), table.addresses
     complete = config.proxies if config.managed is None else ()

@@ -291,7 +291,7 @@ class ConfigApplier:
             if (delay := await self._execute(action, observed, this_round)) is not None:
                 return delay
 
-    async def _execute(self, action: Action, observed: Observation, this_round: _Round) -> float | None:
+    async def _execute(self, action: Action, observed: Observation, this_round: _Round) -> float | None:  # noqa: PLR0911
         """Execute `action`. Return the seconds until the next round, or None if this round continues."""
         if isinstance(action, UpdateServers | WriteFile | Reload):
             self._report(self._round_status.blocker, self._describe_difference(observed, this_round.desired))

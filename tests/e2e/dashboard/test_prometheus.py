@@ -100,7 +100,7 @@ def test_stray_errors_raise_no_alert_and_a_third_of_the_requests_failing_does(pr
         load.wait_for(2000)
         assert not prometheus.value('count_over_time(ALERTS{alertname=~"Gossip.*Failing"}[1h])')
         assert "requests are failing" not in site.balancers[0].log()
-        for host in site.hosts:  # a single failing host would be ejected
+        for host in site.hosts:
             host.fail_requests(1 / 3)
         start = time.monotonic()
         prometheus.wait_for("GossipRequestsFailing")

@@ -15,6 +15,7 @@ from random import Random
 import trio
 
 from gossip.serf.members import MemberStatus
+from lb.demo import load as demo_load
 from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.policy.plan import MemberFact
@@ -41,6 +42,7 @@ def drop(host: str) -> None:
 
 async def perform(directory: Path) -> dict[str, object]:
     await trio.run_process(["ip", "link", "set", "lo", "up"])
+    demo_load.REQUEST_TIMEOUT = 40.0
     site = HAProxySite(directory)
     numbers = range(1, HOSTS + 1)
     facts = [
@@ -55,7 +57,7 @@ async def perform(directory: Path) -> dict[str, object]:
             nursery.start_soon(load.run_open_loop, RATE, 0.5, Random(4))
             await trio.sleep(WARM_UP)
             before = load.tally.slowest
-            # only `gossip-lb` can rescue later requests, because TCP retransmits them for minutes
+            # TCP sends no keepalive probe while it retransmits a request on an idle connection
             load.stop()
             for n in numbers[:VANISHING]:
                 await trio.to_thread.run_sync(drop, address(n))

@@ -2,7 +2,7 @@
 
 Usage: ``python -m tests.e2e.lb.hosts SEED DELAY ADDRESS…``
 
-Each response takes DELAY seconds. If DELAY is `-`, no web servers are started.
+Each response takes DELAY seconds.
 """
 
 import sys
@@ -26,8 +26,7 @@ async def main(seed: str, delay: str, *addresses: str) -> None:
     async with trio.open_nursery() as nursery:
         for address in addresses:
             name = name_of(address)
-            if delay != "-":
-                await nursery.start(partial(WebServer(name, float(delay)).run, address, PORT))
+            await nursery.start(partial(WebServer(name, float(delay)).run, address, PORT))
             config = AgentConfig(
                 node_name=name,
                 bind=address,

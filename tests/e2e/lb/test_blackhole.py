@@ -1,4 +1,4 @@
-"""When a host stops responding, its requests in flight are delayed by two seconds, even without gossip-lb."""
+"""When a host stops responding, its requests in flight are retried after 20 s, even without gossip-lb."""
 
 import json
 import subprocess
@@ -10,8 +10,8 @@ import pytest
 from tests.e2e.lb.blackhole import HOSTS, VANISHING
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.needs("netns", "iptables")]
-LONGEST = 4.0
-"""The maximum latency in seconds. TCP gives up after 2.0 to 2.4 s, and then another server responds."""
+KEEPALIVE_TIMEOUT = 19.0
+"""Seconds of silence that a connection survives at least."""
 
 
 def test_no_request_fails_when_hosts_stop_responding(
@@ -24,4 +24,4 @@ def test_no_request_fails_when_hosts_stop_responding(
     with capsys.disabled():
         print(f"\n    {VANISHING} of {HOSTS} hosts vanish: {found}")  # noqa: T201 - a figure for people
     assert found["failures"] == {}
-    assert 2.0 <= found["slowest"] <= LONGEST
+    assert found["slowest"] >= KEEPALIVE_TIMEOUT

@@ -347,7 +347,7 @@ class Trial:
     def _reload(self) -> None:
         """Edit haproxy.cfg, reload both programs, and check that they still work."""
         if self._is_user_managed and "lb.take_over" not in self.settings:
-            self.target.write_text(self.target.read_text().replace("client 50s", "client 51s"))
+            self.target.write_text(self.target.read_text().replace("client 30s", "client 31s"))
         for program in self.programs:
             assert program.process is not None
             program.process.send_signal(signal.SIGHUP)

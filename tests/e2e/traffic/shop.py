@@ -1,6 +1,6 @@
 """The shop: four Django hosts behind two load balancers, and a Redis server that the health check queries.
 
-The tests in this directory assert how the shop behaves during faults, and `benchmarks.faults` measures it.
+The tests in this directory assert how the shop behaves during faults.
 """
 
 import socket
@@ -141,13 +141,13 @@ class Shop:
 
 @contextmanager
 def open_shop(folder: Path, threads: int = AMPLE_THREADS) -> Iterator[Shop]:
-    """Start the shop with default settings and the `haproxy` on the PATH, and stop it afterwards."""
+    """Start the shop with ejection and the `haproxy` on the PATH, and stop it afterwards."""
     database = Database(folder)
     database.start()
     try:
         with Site(folder) as site:
             for _ in range(BALANCERS):
-                site.add_balancer()
+                site.add_balancer("[lb.backend.web]\neject = true\n")
             site.add_hosts(
                 HOSTS, env={"DATABASE": str(database.path), "GUNICORN_CMD_ARGS": f"--threads {threads}"}
             )

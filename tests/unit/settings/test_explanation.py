@@ -32,7 +32,7 @@ def test_each_value_is_printed_with_its_origin(tmp_path):
     assert 'log_level = "WARN"  # environment variable GOSSIP_LOG_LEVEL' in shown
     tags = 'tags = { a = "1", b = "2", c = "3" }'
     assert f"{tags}  # {toml}: tags, {serf}: tags, --tag" in shown
-    assert 'bind = "0.0.0.0:7946"  # default' in shown
+    assert 'bind = ":7946"  # default' in shown
     assert "record = true  # --record" in shown
     assert "# ready_fd is not set" in shown
 

@@ -173,7 +173,6 @@ async def test_a_server_that_comes_drained_is_so_at_once_and_can_be_made_ready(s
             applier.want(desired(both, "b arrived"))
             await runs(site, both)
             assert await state_of(site, B) is AdminState.DRAIN
-            gate.open()
             applier._target.admin_states.drain(())
 
             async def is_ready() -> bool:
