@@ -3,9 +3,13 @@
 A balancer that restarts without seeds would know no members, although haproxy.cfg still lists their servers.
 Member addresses are therefore saved in a small file next to HAProxy's state file. At startup, the balancer
 tries to join those addresses and the hosts of the servers in haproxy.cfg.
+
+An entry is ``name/host:port``, so that the agent does not join another cluster that has the address by now.
+Versions up to 0.4.0 wrote ``host:port``. `gossip.serf.seeds.SeedKind.CACHED` gives the entries' lifetime.
 """
 
 import logging
+import re
 from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 from pathlib import Path
@@ -29,16 +33,18 @@ MAX_CACHED_PEERS = 32
 """Maximum number of cached addresses. The members that have been alive longest are preferred."""
 MAX_SEEDS = 64
 """Maximum number of addresses to join at startup."""
+_PLAIN_NAME = re.compile(r"[\w.:@-]{1,128}")
+"""The member names that fit into the syntax of a seed. Another member is cached without its name."""
 
 
 def read_peer_cache(path: Path) -> tuple[str, ...]:
-    """Return the addresses (``host:port``) that the previous run cached, or () if they are unreadable."""
+    """Return the seeds that the previous run cached, or () if they are unreadable."""
     try:
         addresses = _cache(path).load() or []
     except SwapError as error:
         log.warning("cannot read the members of the last run", extra={"file": path, "reason": str(error)})
         return ()
-    return tuple(address for address in addresses[:MAX_CACHED_PEERS] if _is_address(address))
+    return tuple(address for address in addresses[:MAX_CACHED_PEERS] if _is_entry(address))
 
 
 def write_peer_cache(path: Path, addresses: Iterable[str]) -> None:
@@ -55,18 +61,20 @@ def _cache(path: Path) -> StateFile[list[str]]:
 
 
 def addresses_of(members: Iterable[SerfMember], me: str) -> tuple[str, ...]:
-    """Return the addresses of the other members that are alive, longest alive first."""
+    """Return the entries for the other members that are alive, longest alive first."""
     others = [m for m in members if m.status is MemberStatus.ALIVE and m.name != me]
     others.sort(key=lambda m: (m.changed_at, m.name))
-    return tuple(str(m.address) for m in others[:MAX_CACHED_PEERS])
+    return tuple(_entry(m.name, str(m.address)) for m in others[:MAX_CACHED_PEERS])
 
 
-def seeds(cached: Iterable[str], registrations: Iterable[Registration]) -> tuple[str, ...]:
+def seeds(cached: Sequence[str], registrations: Iterable[Registration]) -> tuple[str, ...]:
     """Return the addresses to join at startup: the cached members, then the hosts of restored servers."""
-    hosts = [
-        f"[{registration.host}]" if ":" in registration.host else registration.host
-        for registration in registrations
-    ]
+    # Without a cache of names, haproxy.cfg may be hand-written, and its server names may not be members.
+    has_member_names = any("/" in entry for entry in cached)
+    hosts = []
+    for registration in registrations:
+        host = f"[{registration.host}]" if ":" in registration.host else registration.host
+        hosts.append(_entry(registration.member, host) if has_member_names else host)
     return tuple(dict.fromkeys((*cached, *hosts)))[:MAX_SEEDS]
 
 
@@ -100,8 +108,15 @@ async def _save(path: Path, addresses: Iterable[str]) -> None:
         log.warning("cannot save the members for the next start", extra={"reason": str(error)})
 
 
-def _is_address(text: str) -> bool:
-    host, _, port = text.rpartition(":")
+def _entry(name: str, address: str) -> str:
+    return f"{name}/{address}" if _PLAIN_NAME.fullmatch(name) else address
+
+
+def _is_entry(text: str) -> bool:
+    name, _, address = text.rpartition("/")
+    if text != _entry(name, address):
+        return False
+    host, _, port = address.rpartition(":")
     try:
         ip_address(host.removeprefix("[").removesuffix("]"))
     except ValueError:

@@ -138,7 +138,7 @@ class Agent:
         self.ready = trio.Event()  # set when the agent is serving and has completed its first join
         self.before_finish_leave: Callable[[], Awaitable[None]] | None = None
         self.rename: Callable[[], str] | None = None  # gives the next run a new name, and returns it
-        self.cached_seeds: Collection[str] = ()  # peers of an earlier run in `retry_join`, which may be gone
+        self.cached_seeds: Collection[str] = ()  # those of `retry_join` that are `SeedKind.CACHED`
         self.exit_code = EXIT_LEFT
         self._leave_requested = trio.Event()
         self._stops_when_left = False
@@ -432,9 +432,7 @@ class Agent:
         """The component that names network layouts in which the cluster cannot work."""
         from gossip.agent.diagnosis.network_check import NetworkCheck  # rarely needed
 
-        # A seed of --join is needed only for the start, and its host may have been retired since.
-        seeds = [seed for seed in dict.fromkeys(self.config.retry_join) if seed not in self.cached_seeds]
-        return NetworkCheck(self.driver, self.cases, seeds)
+        return NetworkCheck(self.driver, self.cases)
 
     @cached_property
     def agreement(self) -> "ConsistencyCheck":

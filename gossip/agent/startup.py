@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
+from gossip.agent.config.endpoint import HTTP_PORT, has_host, parse_listener, parse_seed
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.ipc.listener import (
@@ -23,7 +23,7 @@ from gossip.agent.ipc.listener import (
     open_unix_listener,
 )
 from gossip.agent.keys import configured_keys
-from gossip.agent.node.advertise import guess_address, is_ipv6
+from gossip.agent.node.advertise import guess_address, is_ipv6, listens_on
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.interfaces import (
@@ -172,9 +172,9 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
     host = await _lookup("bind", bind.host)
     if config.interface:
         host = address_of_interface(interface_addresses(), config.interface, host)
-    transport = open_transport(host, bind.port)
+    transport = open_transport(host, bind.port, dual_stack=_asks_for_ipv6(config))
     try:
-        advertised = await _advertised_address(config, transport.address)
+        advertised = await _advertised_address(config, transport)
     except GossipError:
         transport.close()
         raise
@@ -189,12 +189,21 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
     )
 
 
+def _asks_for_ipv6(config: AgentConfig) -> bool:
+    """Return whether to listen on IPv6 too. An explicit 0.0.0.0 needs an IPv6 address in another setting."""
+    hosts = [parse_seed(seed, 0).host for seed in (*config.start_join, *config.retry_join)]
+    if (advertise := config.advertise_endpoint) is not None:
+        hosts.append(advertise.host)
+    return not has_host(config.bind) or any(map(is_ipv6, hosts))
+
+
 def _is_guessed(config: AgentConfig, transport: Transport) -> bool:
     return not config.advertise and transport.address.host in UNSPECIFIED
 
 
-async def _advertised_address(config: AgentConfig, bound: Address) -> Address:
-    """Return the address to advertise to peers for a socket that is bound to `bound`."""
+async def _advertised_address(config: AgentConfig, transport: Transport) -> Address:
+    """Return the address to advertise to peers for the sockets of `transport`."""
+    bound = transport.address
     if (advertise := config.advertise_endpoint) is not None:
         host = await _lookup("advertise", advertise.host)
         if host in UNSPECIFIED:
@@ -202,7 +211,8 @@ async def _advertised_address(config: AgentConfig, bound: Address) -> Address:
         return Address(host, advertise.port or bound.port)
     if bound.host in UNSPECIFIED:
         ipv6 = is_ipv6(bound.host)
-        host = guess_address(interface_addresses(), ipv6=ipv6, default=default_interface(ipv6=ipv6))
+        reachable = [row for row in interface_addresses() if listens_on(transport.bound.host, row[1])]
+        host = guess_address(reachable, ipv6=ipv6, default=default_interface(ipv6=ipv6))
         return Address(host, bound.port)
     return bound
 

@@ -41,7 +41,7 @@ from gossip.serf.recent_intents import Heard, RecentIntents
 from gossip.serf.rejoin import AgainDue, Rejoin, RejoinDue
 from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
 from gossip.serf.saved_state import KnownPeer, SavedState
-from gossip.serf.seeds import Seeds
+from gossip.serf.seeds import SeedKind, Seeds, SeedTerms
 from gossip.swim.awareness import LocalHealth
 from gossip.swim.config import SwimConfig
 from gossip.swim.context import Runtime
@@ -94,12 +94,12 @@ VALUES: tuple[type[Struct], ...] = (
     Ack, Address, Alive, Coordinate, IncomingQuery, JoinIntent, LeaveIntent, NodeState, PastEvent, Ping,
     Relay, SerfConfig, SwimConfig, UserEvent, Heard, Evidence, Origin,
     ProbeRecord,
-    KnownPeer, LostMember, SavedState,
+    KnownPeer, LostMember, SavedState, SeedTerms,
     *TIMERS, *get_args(Effect),
 )  # fmt: skip
 """Frozen structs, which are stored inline."""
 
-ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus)
+ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus, SeedKind)
 
 OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
     "SwimConfig": {
@@ -108,10 +108,13 @@ OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
         "max_recipients": 64,
         "return_pings": 0,
         "alternate_queues": False,
+        "check_names": False,
     },
     "SerfConfig": {"skip_old_events": False},
     "AntiEntropy": {"old_events": None},
     "DirectSends": {"_max_recipients": 64},
+    "Join": {"_has_one_off_seeds": False},
+    "Seeds": {"_terms": {}},
     "Piggyback": {"_alternates": False, "_is_upper_turn": False},
     "SerfNode": {"_direct": None},
     "SwimNode": {"_fast_gossip": None, "_return_pings": None},

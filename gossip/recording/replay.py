@@ -30,7 +30,7 @@ ARGUMENTS: dict[str, Any] = {
     **dict.fromkeys(("initiated", "replay", "coalesce", "prune", "met_others", "refused"), bool),
     **dict.fromkeys(("seq", "attempt", "max_attempts"), int),
     **dict.fromkeys(("now", "interval", "extra_wait"), float),
-    **dict.fromkeys(("name", "reason", "peer", "error"), str),
+    **dict.fromkeys(("name", "reason", "peer", "error", "kind"), str),
     **dict.fromkeys(("payload", "addr"), bytes),
     **dict.fromkeys(("names", "seeds", "errors"), tuple[str, ...]),
     **dict.fromkeys(("source", "to"), Address),

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
+from gossip.serf.roster import GONE
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
@@ -38,6 +39,8 @@ class JoinDue(Timer, frozen=True, gc=False):
 
 
 JOIN = JoinDue()
+NO_ATTEMPT = 0
+"""The attempt number with which a driver reports a lookup that the node has not requested."""
 MAX_JOIN_ADDRESSES = 256
 """Maximum number of addresses that one attempt tries."""
 MAX_CONTACTS = 8
@@ -96,7 +99,17 @@ class Retry:
 class Join:
     """Runs the join attempts of one node."""
 
-    __slots__ = ("_attempts", "_deadlines", "_emit", "_intents", "_last", "_retry", "_roster", "_seeds")
+    __slots__ = (
+        "_attempts",
+        "_deadlines",
+        "_emit",
+        "_has_one_off_seeds",
+        "_intents",
+        "_last",
+        "_retry",
+        "_roster",
+        "_seeds",
+    )
 
     def __init__(
         self,
@@ -105,7 +118,11 @@ class Join:
         intents: Intents,
         deadlines: Deadlines,
         emit: Callable[[Effect], None],
+        *,
+        has_one_off_seeds: bool,
     ) -> None:
+        """Without `has_one_off_seeds`, a command's seeds count as configured, as in older recordings."""
+        self._has_one_off_seeds = has_one_off_seeds
         self._seeds = seeds
         self._roster = roster
         self._intents = intents
@@ -123,7 +140,10 @@ class Join:
         """
         if len(self._attempts) >= MAX_ATTEMPTS:
             raise LocalProtocolError(f"cannot join: {MAX_ATTEMPTS} joins are already in progress")
-        return self._begin(Attempt(Cause.COMMAND, tuple(seeds), replay=replay))
+        attempt = Attempt(Cause.COMMAND, tuple(seeds), replay=replay)
+        if self._has_one_off_seeds:
+            self._seeds.remember_one_off(attempt.seeds)
+        return self._begin(attempt)
 
     def keep_trying(self, seeds: Iterable[str], *, replay: bool, interval: float, max_attempts: int) -> None:
         """Start a retry-join: try `seeds` now and every `interval` seconds until another member is found.
@@ -135,10 +155,18 @@ class Join:
         self.try_again()
 
     def try_again(self) -> None:
-        """Start the next retry-join attempt, unless this node is leaving."""
+        """Start the next retry-join attempt, unless this node is leaving or all its seeds have expired."""
         assert self._retry is not None
-        if not self.is_over:
-            self._begin(Attempt(Cause.RETRY, self._retry.seeds, replay=self._retry.replay))
+        seeds = self._seeds.unexpired(self._retry.seeds, was_member=self._roster.has_had_company)
+        has_expired = bool(self._retry.seeds) and not seeds
+        if not self.is_over and not has_expired:
+            self._begin(Attempt(Cause.RETRY, seeds, replay=self._retry.replay))
+
+    def expected_names(self, contact: ContactSeed) -> tuple[str, ...]:
+        """Return the members that `contact` may reach, or () for any agent. A command may reach any agent."""
+        if self._attempts[contact.attempt].cause is Cause.COMMAND:
+            return ()
+        return self._seeds.expected_names(contact.to)
 
     @property
     def is_over(self) -> bool:
@@ -165,10 +193,10 @@ class Join:
 
         `places` maps each seed to its addresses. `errors` has a message for each seed that has no address.
         """
+        self._seeds.resolved(places)
         attempt = self._attempts.get(number)
         if attempt is None:
             return
-        self._seeds.resolved(places)
         attempt.errors += errors
         found = dict.fromkeys(to for addresses in places.values() for to in addresses)
         if attempt.cause is Cause.REUNION:  # skip the addresses of members that are alive
@@ -197,6 +225,7 @@ class Join:
             attempt.contacted += 1
             attempt.others += met_others
             self._seeds.answered(to, now)
+            self._seeds.tie_one_off(to, self._possible_responders(to))
             # A node that still has live peers never left, so it needs no join intent. If every such node sent
             # one, the intents would flood a large cluster.
             if attempt.contacted == 1 and attempt.cause is not Cause.REUNION:
@@ -205,6 +234,11 @@ class Join:
         return attempt.others > 0 and not had_met_others and attempt.cause is not Cause.REUNION
 
     # --- helpers --------------------------------------------------------------------------------------------
+
+    def _possible_responders(self, to: Address) -> list[str]:
+        """Return the member at `to`. If no member advertises `to`, as behind NAT, return all live members."""
+        live = [member for member in self._roster.members.values() if member.status not in GONE]
+        return [member.name for member in live if member.address == to] or [member.name for member in live]
 
     def _begin(self, attempt: Attempt) -> int:
         self._last += 1
@@ -225,7 +259,9 @@ class Join:
     def _end(self, number: int, attempt: Attempt, now: float) -> None:
         retry_in, gave_up = 0.0, False
         is_retry = attempt.cause is Cause.RETRY
-        if attempt.cause is Cause.COMMAND and attempt.contacted:
+        if attempt.cause is Cause.COMMAND and not attempt.contacted:
+            self._seeds.forget_unanswered(attempt.seeds)
+        elif attempt.cause is Cause.COMMAND and not self._has_one_off_seeds:
             self._seeds.remember(attempt.seeds)
         if attempt.cause is Cause.RETURN and attempt.others and JOIN in self._deadlines:
             self._deadlines.cancel(JOIN)  # this attempt succeeded, so the retry-join can stop

@@ -21,12 +21,13 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.errors import RemoteProtocolError
+from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.anti_entropy import AntiEntropy
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.delegate import SerfDelegate
 from gossip.serf.direct import DirectSends
 from gossip.serf.dispatch import UserMessages
+from gossip.serf.effects import ContactSeed
 from gossip.serf.events import UserEvents
 from gossip.serf.intents import Intents
 from gossip.serf.join import Join, JoinDue
@@ -47,7 +48,7 @@ from gossip.serf.recent_failures import ReturnPingsDue
 from gossip.serf.rejoin import AgainDue, Rejoin, RejoinDue
 from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
 from gossip.serf.saved_state import FIRST_START, SavedState
-from gossip.serf.seeds import Seeds
+from gossip.serf.seeds import SeedKind, Seeds, SeedTerms
 from gossip.serf.tags import decode_tags, encode_tags
 from gossip.swim.context import Runtime
 from gossip.swim.node import SwimNode
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
 
     from gossip.serf.config import SerfConfig
     from gossip.serf.effects import Effect
+    from gossip.swim.effects import OpenPushPull
     from gossip.wire.address import Address
     from gossip.wire.coordinate_codec import Coordinate
 
@@ -109,7 +111,9 @@ class SerfNode:
         self._intents = Intents(me.name, self._roster, self._broadcasts)
         self._leave = GracefulLeave(config, self._intents, deadlines, emit)
         self._seeds = Seeds()
-        self._join = Join(self._seeds, roster, self._intents, deadlines, emit)
+        self._join = Join(
+            self._seeds, roster, self._intents, deadlines, emit, has_one_off_seeds=config.swim.check_names
+        )
         self._rejoin = Rejoin(config, self._roster, self._seeds, self._join, runtime, emit)
         state = self._state = LocalState(self._roster, self._events, self._seen_queries)
         self._pings = None if config.disable_coordinates else CoordinatePings(me.name, self._roster, rng)
@@ -255,8 +259,7 @@ class SerfNode:
     def join(self, seeds: Sequence[str], *, replay: bool = False) -> int:
         """Try once to join through `seeds`; return the attempt number that `JoinEnded` will carry.
 
-        If the join succeeds, the node remembers the seeds for as long as it runs, and contacts them again
-        whenever members are missing.
+        If the join succeeds, the node keeps the seeds as one-off seeds (see `SeedKind`).
 
         Raises:
             LocalProtocolError: too many joins are in progress; nothing changed.
@@ -284,9 +287,20 @@ class SerfNode:
         self._join.keep_trying(seeds, replay=replay, interval=interval, max_attempts=max_attempts)
         self._rejoin.begin(now)
 
-    def remember_seeds(self, seeds: Sequence[str]) -> None:
-        """Store `seeds` to contact whenever members are missing. This call does not contact them."""
-        self._seeds.remember(seeds)
+    def remember_seeds(
+        self, seeds: Sequence[str], kind: str = "configured", names: Sequence[str] = ()
+    ) -> None:
+        """Store `seeds` to contact whenever members are missing. This call does not contact them.
+
+        `kind` is the value of a `SeedKind`. With `names`, the seeds lead only to those members.
+
+        Raises:
+            LocalProtocolError: `kind` is unknown; nothing changed.
+        """
+        kinds = [each.value for each in SeedKind]
+        if kind not in kinds:
+            raise LocalProtocolError(f"unknown kind of seed {kind!r}: expected one of {', '.join(kinds)}")
+        self._seeds.remember(seeds, SeedTerms(SeedKind(kind), tuple(names)))
 
     def seeds_resolved(
         self, attempt: int, places: Mapping[str, tuple[Address, ...]], errors: Sequence[str], now: float
@@ -462,6 +476,22 @@ class SerfNode:
     def swim(self) -> SwimNode:
         """The underlying SWIM node, for tools that inspect it. Treat it as read-only."""
         return self._swim
+
+    @property
+    def seeds(self) -> Seeds:
+        """This node's seeds. Treat them as read-only."""
+        return self._seeds
+
+    def expected_names(self, effect: OpenPushPull | ContactSeed) -> tuple[str, ...]:
+        """Return the members that the push/pull of `effect` is meant for, or () if it is for any agent.
+
+        A push/pull does not name its recipient, and merges two clusters for good. So the driver first sends a
+        TCP ping to each of these names, and does the push/pull only if one ping is acked.
+        """
+        if isinstance(effect, ContactSeed):
+            return self._join.expected_names(effect)
+        is_member = effect.node != str(effect.to)
+        return (effect.node,) if is_member and self.config.swim.check_names else ()
 
     def members(self) -> list[SerfMember]:
         """Return all members: this node first, then the others in the order in which they were discovered."""

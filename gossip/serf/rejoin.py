@@ -16,6 +16,9 @@ members and all of its seeds in every round. A node with peers contacts a missin
 with a probability that falls as the cluster grows. The total rate of reconnect attempts therefore does not
 grow with the cluster size.
 
+Another cluster may have a missing member's address by now. The driver therefore pings the member by name
+before the push/pull (`SerfNode.expected_names`).
+
 When nothing is missing, no timer is set and nothing is sent.
 """
 
@@ -233,7 +236,8 @@ class Rejoin:
         return asked
 
     def _absent_seeds(self, now: float, *, is_alone: bool) -> tuple[str, ...]:
-        return self._seeds.names() if is_alone else self._seeds.unseen(self._roster.addresses(), now)
+        absent = self._seeds.names() if is_alone else self._seeds.unseen(self._roster.addresses(), now)
+        return self._seeds.unexpired(absent, was_member=self._roster.has_had_company)
 
     def _contact(self, member: LostMember, *, join: bool) -> None:
         # A node without peers sets `join`. The cluster's clocks may be far ahead of its own, and peers may

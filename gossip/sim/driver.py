@@ -153,7 +153,7 @@ class Driver:
         elif isinstance(effect, ResolveSeeds):
             self._run_or_postpone(host, partial(self._resolve, host, host.life, effect))
         elif isinstance(effect, ContactSeed):
-            self._run_or_postpone(host, partial(self._contact, host, effect))
+            self._run_or_postpone(host, partial(self._contact, host, effect, node.expected_names(effect)))
         elif isinstance(effect, LeaveAnnounced):
             if host.drain:
                 end = partial(self._finish_leave, host, host.life)
@@ -176,7 +176,7 @@ class Driver:
 
         self._schedule.at(self._schedule.now, resolved)
 
-    def _contact(self, host: Host, effect: ContactSeed) -> None:
+    def _contact(self, host: Host, effect: ContactSeed, names: Sequence[str]) -> None:
         """Run the push/pull of a join attempt, and report the result to the node."""
 
         def ended(reply: PushPull | None) -> None:
@@ -190,7 +190,7 @@ class Driver:
             )
             self.flush(host)
 
-        self.streams.push_pull(host, effect.to, join=True, replay=effect.replay, on_end=ended)
+        self.streams.push_pull(host, effect.to, names, join=True, replay=effect.replay, on_end=ended)
 
     def _finish_leave(self, host: Host, life: int) -> None:
         """Finish a leave after its drain period. A paused agent does this when it resumes."""

@@ -23,7 +23,7 @@ from gossip.wire.codec import decode
 from gossip.wire.messages import Ack, Ping, PushPull
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from gossip.serf.node import SerfNode
     from gossip.sim.codec import WireCodec
@@ -127,26 +127,42 @@ class SimulatedStreams:
 
     def anti_entropy(self, opener: Host, effect: OpenPushPull) -> None:
         """Run the push/pull that a node requested in `effect`. The result is not reported back."""
-        if self._may_open(opener):
-            self.push_pull(opener, effect.to, join=effect.join, replay=True, on_end=lambda _: None)
+        if self._may_open(opener) and opener.node is not None:
+            names = opener.node.expected_names(effect)
+            self.push_pull(opener, effect.to, names, join=effect.join, replay=True, on_end=lambda _: None)
 
     def push_pull(
         self,
         opener: Host,
         to: Address,
+        names: Sequence[str] = (),
         *,
         join: bool,
         replay: bool,
         on_end: Callable[[PushPull | None], None],
     ) -> None:
-        """Exchange states with the agent at `to`. `on_end` receives that agent's state, or None."""
+        """Exchange states with the agent at `to`. `on_end` receives that agent's state, or None.
+
+        With `names`, the agent must first ack a ping for one of those members.
+        """
         assert opener.node is not None
+
+        def pinged(reply: Message | None) -> None:
+            if reply is not None:
+                self.push_pull(opener, to, join=join, replay=replay, on_end=on_end)
+            elif names[1:]:
+                self.push_pull(opener, to, names[1:], join=join, replay=replay, on_end=on_end)
+            else:
+                on_end(None)
 
         def merge(reply: Message | None) -> None:
             merged = isinstance(reply, PushPull) and self._merge(opener, reply, initiated=True, replay=replay)
             on_end(reply if isinstance(reply, PushPull) and merged else None)
 
-        self._connect(self._new_exchange(opener, to, opener.node.local_state(join=join), merge))
+        if names:
+            self._connect(self._new_exchange(opener, to, Ping(0, names[0]), pinged))
+        else:
+            self._connect(self._new_exchange(opener, to, opener.node.local_state(join=join), merge))
 
     def stream_ping(self, opener: Host, effect: OpenStreamPing) -> None:
         """Send the TCP ping of a probe, and report its progress to the node on `opener`."""
@@ -285,7 +301,9 @@ class SimulatedStreams:
         message = self._decode(exchange.request)
         if isinstance(message, Ping):
             ack = target.node.answer_stream_ping(message)
-            if ack is not None:
+            if ack is None:
+                self._reject(exchange, target, self._time_out)  # the agent closes the connection
+            else:
                 self._send_reply(exchange, target, self._encode(ack))
         elif isinstance(message, PushPull):
             # Send the local state before merging, so that the reply does not echo what the opener has just

@@ -78,6 +78,8 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     return_pings: int = 0  # failed members to ping per probe interval (see `gossip.swim.return_pings`)
     # While SWIM's broadcasts fill the packets, the upper layer goes first in every other packet.
     alternate_queues: bool = False
+    # Assume that an agent of another cluster may get a member's address (see `SerfNode.expected_names`).
+    check_names: bool = False
 
     @classmethod
     def lan(cls) -> "SwimConfig":
@@ -89,6 +91,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
             max_recipients=MAX_RECIPIENTS,
             return_pings=MAX_RETURN_PINGS,
             alternate_queues=True,
+            check_names=True,
         )
 
     @classmethod

@@ -30,6 +30,7 @@ class OpenPushPull(Struct, frozen=True, gc=False):
 
     to: Address
     node: str
+    """The member's name, or ``host:port`` if the peer is not a known member."""
     join: bool
 
 

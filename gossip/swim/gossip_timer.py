@@ -64,8 +64,14 @@ class GossipTicker:
         is_random = self._config.memberlist_gossip
         choose = self._table.choose if is_random else self._table.next_gossip_targets
         for member in choose(self._config.gossip_nodes, lambda m: self._is_target(m, now)):
-            if not self._piggyback.gossip_to(member) or not self._piggyback.pending():
+            if not self._gossip_to(member) or not self._piggyback.pending():
                 return  # do not advance the ring, so that the next tick starts with the next member
+
+    def _gossip_to(self, member: Member) -> bool:
+        if member.is_gone and self._config.check_names:
+            # An agent of another cluster may have the address by now, and would adopt our members.
+            return self._piggyback.gossip_accusations_to(member)
+        return self._piggyback.gossip_to(member)
 
     def _has_targets(self, now: float) -> bool:
         return any(self._is_target(member, now) for member in self._table.by_name.values())

@@ -89,6 +89,7 @@ PUSH_PULL_STAGGER = PushPullStagger()
 NO_BYTE = -1
 ALIVE_BYTE = int(MessageType.ALIVE)
 USER_BYTE = int(MessageType.USER)
+PING_BYTE = int(MessageType.PING)
 MAX_REPORTED_ROWS = 16
 """How many rejected entries of one push/pull are reported. All rejected entries are counted.
 
@@ -166,7 +167,8 @@ class SwimNode:
         """Handle the messages of one datagram, and return the upper layer's messages in order.
 
         A malformed message is counted and reported, and the other messages are still handled. The upper layer
-        must call `heard_from` for each returned message that it accepts.
+        must call `heard_from` for each returned message that it accepts. After a ping for another member,
+        the rest of the datagram is ignored.
         """
         user_messages: list[bytes] = []
         by_name = self.table.by_name
@@ -186,8 +188,11 @@ class SwimNode:
                         self.view.handle_alive(alive, part, now)
                 elif kind == USER_BYTE:
                     user_messages.append(part[1:])
-                else:
+                elif kind != PING_BYTE:
                     self._receive(part, source, now)
+                elif not self._receive_ping(part, source, now):
+                    self._after_input(now)
+                    return ()
             except RemoteProtocolError as error:
                 self.reject(str(source), error)
         if self.rejected - rejected < len(parts) - len(user_messages):
@@ -372,7 +377,7 @@ class SwimNode:
     # --- helpers ----------------------------------------------------------------------------------------
 
     def _receive(self, encoded: bytes, source: Address, now: float) -> None:
-        """Dispatch a message of any type other than alive and user."""
+        """Dispatch a message of any type other than alive, user and ping."""
         receive = RECEIVERS.get(encoded[0]) if encoded else None
         if receive is None:
             raise RemoteProtocolError(
@@ -395,13 +400,18 @@ class SwimNode:
         self.view.handle_dead(message, encoded, now)
         self._resend_leave(message)
 
-    def _receive_ping(self, encoded: bytes, source: Address, now: float) -> None:
-        if self._admit_request(encoded):
-            ping = decode(encoded)
-            assert isinstance(ping, Ping)
-            sender = self.detector.receive_ping(ping, source)
-            if sender is not None and not self.view.is_leaving:
-                self._strangers.ping_received(sender, now)
+    def _receive_ping(self, encoded: bytes, source: Address, now: float) -> bool:
+        """Handle a ping, and return whether the rest of its datagram is meant for this node."""
+        if not self._admit_request(encoded):
+            return True
+        ping = decode(encoded)
+        assert isinstance(ping, Ping)
+        sender = self.detector.receive_ping(ping, source)
+        if sender is None:  # a previous holder of this address may have been in another cluster
+            return not self.config.check_names
+        if not self.view.is_leaving:
+            self._strangers.ping_received(sender, now)
+        return True
 
     def _receive_indirect_ping(self, encoded: bytes, source: Address, now: float) -> None:
         if self._admit_request(encoded):
@@ -488,9 +498,8 @@ class SwimNode:
 
 
 # The handlers that `_receive` dispatches to, by type byte. `receive_packet` handles alive and user messages
-# itself, because they are on the hot path.
+# itself, because they are on the hot path. It also handles pings, because a ping can end the datagram.
 RECEIVERS: dict[int, Callable[[SwimNode, bytes, Address, float], None]] = {
-    MessageType.PING: SwimNode._receive_ping,
     MessageType.INDIRECT_PING: SwimNode._receive_indirect_ping,
     MessageType.ACK: SwimNode._receive_ack,
     MessageType.NACK: SwimNode._receive_nack,

@@ -20,6 +20,7 @@ from gossip.swim.dissemination import (
 )
 from gossip.swim.effects import Effect, SendPacket
 from gossip.swim.member import CRC_SINCE_PROTOCOL, Member
+from gossip.wire.messages import MessageType
 from gossip.wire.packet import MAX_PARTS_SENT
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from gossip.swim.config import SwimConfig
     from gossip.swim.delegate import Delegate
     from gossip.wire.address import Address
+
+_ACCUSATIONS = (MessageType.SUSPECT, MessageType.DEAD)
 
 
 def packet_room(config: SwimConfig) -> int:
@@ -83,6 +86,13 @@ class Piggyback:
         for member in members:
             self.send_to_member(member, parts)
         return True
+
+    def gossip_accusations_to(self, member: Member) -> bool:
+        """Gossip as `gossip_to` does, but leave out everything except suspect and dead messages."""
+        parts = self._take(self._budget, MAX_PARTS_SENT)
+        if accusations := tuple(part for part in parts if part[0] in _ACCUSATIONS):
+            self.send_to_member(member, accusations)
+        return bool(parts)
 
     def has_unsent(self) -> bool:
         """Return whether a queued broadcast has never been sent."""

@@ -22,7 +22,7 @@ AREAS = {
         "gossip/agent/diagnosis/flapping.py",
         "gossip/agent/diagnosis/network_faults.py",
         "gossip/agent/node/advertise.py",
-        "gossip/agent/node/seed_table.py",
+        "gossip/agent/node/seed_checks.py",
     ],
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],

@@ -63,9 +63,14 @@ def parse_listener(text: str, default_port: int) -> Endpoint:
         ValueError: as for `parse_endpoint`.
     """
     text = text.strip().removeprefix("*")
-    if not text or (text.startswith(":") and text.count(":") == 1):
-        text = EVERYWHERE + text
-    return parse_endpoint(text, default_port)
+    return parse_endpoint(text if has_host(text) else EVERYWHERE + text, default_port)
+
+
+def has_host(listener: str) -> bool:
+    """Return whether the ``[host][:port]`` in `listener` names a host other than ``*``."""
+    text = listener.strip().removeprefix("*")
+    is_only_port = text.startswith(":") and text.count(":") == 1
+    return bool(text) and not is_only_port
 
 
 def parse_seed(text: str, default_port: int) -> Seed:

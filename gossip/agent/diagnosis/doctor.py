@@ -24,6 +24,7 @@ from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
+from gossip.serf.seeds import SeedKind
 from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
@@ -89,17 +90,20 @@ class Doctor:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._ask_for_acks, {member.name for member in peers}, acked)
                 nursery.start_soon(self._check_paths, results)
-                seed_faults = await self._network.probe_seeds()
+                seed_faults = await self._network.probe_seeds(SeedKind.CONFIGURED)
+                default_seed_faults = await self._network.probe_seeds(SeedKind.DEFAULT)
             # The other peers disappeared before they could be checked.
             tried = [member for member in peers if results[member.name]]
             reports = [self._report(member, results[member.name], acked, began) for member in tried]
             holds = hold_rows(node.members())
+            # The first agent of a cluster has no use for the default seed.
+            notices = (*(() if alive else default_seed_faults), *self._network.flapping())
             findings = (
                 *diagnose(self._observations(reports, len(alive))),
                 *seed_faults,
+                *(default_seed_faults if alive else ()),
                 *failed_deploys(holds),
             )
-            notices = tuple(self._network.flapping())
             return Diagnosis(
                 node.name, len(tried), len(alive), findings, holds, duration(time.time()), notices
             )

@@ -11,12 +11,13 @@ from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
 from gossip.agent.node.join import failure_outcome
-from gossip.agent.node.seed_table import SILENT_AFTER, Outcome
+from gossip.agent.node.seed_checks import SILENT_AFTER, Outcome
 from gossip.agent.node.symptoms import RECENT
 from gossip.agent.node.transport import connect
 from gossip.drain.protocol import TAG
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.seeds import SeedKind
 from gossip.wire.address import Address
 
 MIN_TCP_ONLY_PROBES = 3
@@ -27,21 +28,21 @@ MAX_PROBES_PER_SEED = 16
 
 
 class NetworkCheck:
-    """Finds the network faults around one agent. `seeds` are those that an operator expects to respond."""
+    """Finds the network faults around one agent."""
 
-    def __init__(self, driver: Driver, history: MemberHistory, seeds: Sequence[str]) -> None:
+    def __init__(self, driver: Driver, history: MemberHistory) -> None:
         self._driver = driver
         self._node = driver.node
         self._history = history
-        self._seeds = seeds
 
     def summary(self) -> list[DoctorFinding]:
         """Return one fault of each kind, without sending anything."""
-        table, now = self._driver.outgoing.joins.table, self._driver.now()
+        contacts, now = self._driver.outgoing.joins.history, self._driver.now()
         findings = self.link_faults()
         if now - self._driver.symptoms.since >= SILENT_AFTER:
-            for seed in self._seeds:
-                findings += self._seed_faults(seed, table.addresses(seed), table.silent(seed, now))
+            for seed in self._node.seeds.of_kind(SeedKind.CONFIGURED, SeedKind.DEFAULT):
+                addresses = self._node.seeds.addresses(seed)
+                findings += self._seed_faults(seed, addresses, contacts.silent(addresses, now))
         first: dict[str, DoctorFinding] = {}
         for finding in (*findings, *self.flapping()):
             first.setdefault(finding.check, finding)
@@ -70,8 +71,8 @@ class NetworkCheck:
                 outages[name] = count_outages(case.entries, self._driver.now())
         return flapping_members(self._node.name, outages, self._node.count_alive() - 1)
 
-    async def probe_seeds(self) -> list[DoctorFinding]:
-        """Resolve the seeds now, and connect to their addresses that are not in the cluster."""
+    async def probe_seeds(self, kind: SeedKind) -> list[DoctorFinding]:
+        """Resolve the seeds of one `kind` now, and connect to their addresses that are not in the cluster."""
         findings: list[DoctorFinding] = []
 
         async def probe(seed: str) -> None:
@@ -82,7 +83,7 @@ class NetworkCheck:
             findings.extend(self._seed_faults(seed, addresses, silent))
 
         async with trio.open_nursery() as nursery:
-            for seed in self._seeds:
+            for seed in self._node.seeds.of_kind(kind):
                 nursery.start_soon(probe, seed)
         return sorted(findings, key=lambda finding: finding.seen)
 

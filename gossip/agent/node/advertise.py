@@ -6,17 +6,23 @@ the host. So the local address of the first successful join decides, whichever s
 
 The address changes before the agent sends its state, because peers treat a second address for one name as a
 name conflict. For the same reason, later joins change nothing.
+
+Most applications listen only on IPv4, and a booting host often gets IPv6 before its IPv4 lease. So IPv4 has a
+head start if a seed has addresses in both families.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from ipaddress import ip_address
 
 from gossip.agent.node.interfaces import Row
 from gossip.errors import StartError
+from gossip.wire.address import Address
 
 CONTAINER_BRIDGES = ("docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr")
 """Name prefixes of the interfaces that only this host's containers and virtual machines can reach."""
+IPV4_HEAD_START = 10.0
+"""Seconds for which a first join does not use a dual-stack seed's IPv6 addresses, once they have a route."""
 
 
 class Certainty(Enum):
@@ -67,16 +73,29 @@ def adopts_incoming(local: str, interfaces: Iterable[Row], member_hosts: Iterabl
     return is_routable(local) and any(is_ipv6(host) == is_ipv6(local) for host in member_hosts)
 
 
-def has_better_join(local: str, concurrent: Iterable[str], advertised: str) -> bool:
+def second_choices(seed: Sequence[Address]) -> list[Address]:
+    """Return the addresses of one `seed` that wait for `IPV4_HEAD_START`."""
+    routable = [to for to in seed if is_routable(to.host)]
+    has_ipv4 = any(not is_ipv6(to.host) for to in routable)
+    return [to for to in routable if is_ipv6(to.host)] if has_ipv4 else []
+
+
+def has_better_join(local: str, concurrent: Iterable[str], advertised: str, *, ipv6: bool = False) -> bool:
     """Return whether a join from `local` should wait for a join from one of the `concurrent` addresses.
 
-    If joins work over several networks, the result then does not depend on which network is fastest.
+    If joins work over several networks, the result then does not depend on which network is fastest. The
+    family that `ipv6` names is preferred.
     """
 
     def preference(host: str) -> tuple[bool, bool, bool]:
-        return is_routable(host), host == advertised, is_ipv6(host) == is_ipv6(advertised)
+        return is_routable(host), is_ipv6(host) == ipv6, host == advertised
 
     return any(preference(other) > preference(local) for other in concurrent)
+
+
+def listens_on(bound: str, host: str) -> bool:
+    """Return whether sockets that are bound to the wildcard `bound` are reachable at the local `host`."""
+    return is_ipv6(bound) or not is_ipv6(host)
 
 
 def is_ipv6(host: str) -> bool:

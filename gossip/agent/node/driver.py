@@ -22,6 +22,7 @@ import trio
 
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.members import MemberEventLog
+from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.host_loop import Served, own_loop
@@ -110,7 +111,14 @@ class Driver:
             self.now(),
         )
         self.destinations = EgressFilter(transport.address, node.members()[0].address, rpc_port)
-        self.own_address = OwnAddress(node, self.apply, self.destinations, is_guessed=is_address_guessed)
+        self.own_address = OwnAddress(
+            node,
+            self.apply,
+            self.destinations,
+            is_guessed=is_address_guessed,
+            bound=transport.bound.host,
+            prefers_ipv6=is_ipv6(transport.address.host),
+        )
         self._current_source: Address | None = None  # the source of the datagram being handled
         self.event_log = MemberEventLog()
         self.symptoms = Symptoms(self.now())

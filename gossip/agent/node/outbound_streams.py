@@ -2,7 +2,8 @@
 
 import errno
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
@@ -11,14 +12,15 @@ import trio
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.members import MemberEventLog
 from gossip.agent.node.join import Apply, Joins
-from gossip.agent.node.streams import StreamHost, Streams
+from gossip.agent.node.streams import NoReplyError, StreamHost, Streams
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.local_state import OwnState
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.swim.probe import Probe
 from gossip.wire.address import Address
-from gossip.wire.messages import Ack, PushPull
+from gossip.wire.codec import encode
+from gossip.wire.messages import Ack, Ping, PushPull
 
 MAX_OUTGOING_STREAMS = 64
 """Maximum number of concurrent outgoing streams. It is reached only if peers have stopped responding."""
@@ -46,7 +48,14 @@ class OutgoingStreams:
         self.nursery: trio.Nursery | None = None
         self.count = 0  # streams currently open, excluding those for joins
         self.skipped = 0  # streams not opened because the limit was reached
-        self.joins = Joins(host.node, default_port, self._exchange_for_join, host.apply, self._start)
+        self.joins = Joins(
+            host.node,
+            default_port,
+            self._exchange_for_join,
+            host.apply,
+            self._start,
+            host.own_address.postponed,
+        )
         self._host = host
         self._streams = streams
         self._bugs = BugReporter()
@@ -64,14 +73,20 @@ class OutgoingStreams:
         else:
             self._start(partial(self._ping, effect))
 
-    async def push_pull(self, to: Address, *, join: bool, replay: bool = False) -> PushPull:
+    async def push_pull(
+        self, to: Address, names: Sequence[str] = (), *, join: bool, replay: bool = False
+    ) -> PushPull:
         """Exchange full state with the node at `to`, then merge the peer's state and return it.
 
+        With `names`, the node must be one of those members (see `SerfNode.expected_names`).
+
         Raises:
-            OSError: the connection could not be opened, or was lost.
+            OSError: the connection could not be opened or was lost, or another agent has the address.
             RemoteProtocolError: the peer's state is malformed, or its protocol versions are incompatible.
             trio.TooSlowError: the exchange took longer than the stream timeout.
         """
+        if names:
+            await self._check_name(to, names)
         own_address = self._host.own_address
         sent = own_address.current
 
@@ -89,6 +104,13 @@ class OutgoingStreams:
         await self._host.merge(reply, initiated=True, replay=replay, peer=peer)
         return reply
 
+    async def _check_name(self, to: Address, names: Sequence[str]) -> None:
+        for name in names:
+            with suppress(NoReplyError):
+                if isinstance(await self._streams.exchange(to, encode(Ping(0, name))), Ack):
+                    return
+        raise ConnectionError(f"the agent at this address is not {' or '.join(names)}")
+
     def _start(self, task: Callable[[], Awaitable[None]]) -> None:
         assert self.nursery is not None
         self.nursery.start_soon(self._run_and_log_errors, task)
@@ -105,7 +127,9 @@ class OutgoingStreams:
         Connection errors are only logged; the failure detector handles dead peers.
         """
         try:
-            await self.push_pull(effect.to, join=effect.join, replay=True)
+            await self.push_pull(
+                effect.to, self._host.node.expected_names(effect), join=effect.join, replay=True
+            )
         except RemoteProtocolError as error:
             self._host.complain(str(effect.to), str(error))
         except (OSError, trio.TooSlowError) as error:
@@ -149,9 +173,9 @@ class OutgoingStreams:
     def _ping_failed(self, ping: OpenStreamPing, reason: str, *, refused: bool = False) -> None:
         self._host.apply(lambda node, now: node.stream_ping_failed(ping.seq, reason, now, refused=refused))
 
-    async def _exchange_for_join(self, to: Address, *, replay: bool) -> PushPull:
+    async def _exchange_for_join(self, to: Address, names: Sequence[str], *, replay: bool) -> PushPull:
         try:
-            return await self.push_pull(to, join=True, replay=replay)
+            return await self.push_pull(to, names, join=True, replay=replay)
         except RemoteProtocolError as error:
             self._host.symptoms.complaint(str(to), str(error), self._host.now())
             raise

@@ -1,17 +1,21 @@
 """The owner of the advertised address. It carries out the decisions of `gossip.agent.node.advertise`."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from math import inf
 
 import trio
 
 from gossip.agent.node.advertise import (
+    IPV4_HEAD_START,
     Certainty,
     adopts_incoming,
     adopts_outgoing,
     has_better_join,
     is_routable,
+    listens_on,
+    second_choices,
 )
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.interfaces import interface_addresses, source_towards
@@ -30,10 +34,23 @@ log = logging.getLogger("gossip.agent")
 class OwnAddress:
     """Follows an agent's first push/pulls, and makes every change to its advertised address."""
 
-    def __init__(self, node: SerfNode, apply: Apply, destinations: EgressFilter, *, is_guessed: bool) -> None:
+    def __init__(
+        self,
+        node: SerfNode,
+        apply: Apply,
+        destinations: EgressFilter,
+        *,
+        is_guessed: bool,
+        bound: str = "::",
+        prefers_ipv6: bool = False,
+    ) -> None:
+        """`bound` is the host that the sockets are bound to."""
         self._node = node
         self._apply = apply
         self._destinations = destinations
+        self._bound = bound
+        self._prefers_ipv6 = prefers_ipv6
+        self._head_start_ends = inf
         self._initial = self.current
         self._certainty = Certainty.GUESSED if is_guessed else Certainty.DECIDED
         self._decision = trio.Event()
@@ -57,6 +74,16 @@ class OwnAddress:
         with suppress(LocalProtocolError):
             self._apply(lambda node, now: node.move(pack_mapped_address(host), now))
 
+    def postponed(self, seed: Sequence[Address]) -> Sequence[Address]:
+        """Return those addresses of one `seed` through which the agent must not join yet."""
+        if self.is_decided or self._prefers_ipv6:
+            return ()
+        waiting = [to for to in second_choices(seed) if source_towards(to)]
+        now = trio.current_time()
+        if waiting:
+            self._head_start_ends = min(self._head_start_ends, now + IPV4_HEAD_START)
+        return waiting if now < self._head_start_ends else ()
+
     @contextmanager
     def dialing(self, to: Address) -> Iterator[None]:
         """Count the block as an outgoing push/pull with `to`."""
@@ -71,7 +98,9 @@ class OwnAddress:
 
     async def connected(self, to: Address, local: str) -> None:
         """Choose the address to send over a new connection from `local` to `to`."""
-        if has_better_join(local, self._dialing_from, self.current.host):
+        if not listens_on(self._bound, local):
+            return
+        if has_better_join(local, self._dialing_from, self.current.host, ipv6=self._prefers_ipv6):
             with trio.move_on_after(BETTER_JOIN_WAIT):
                 await self._decision.wait()
         if adopts_outgoing(self._certainty, local, is_to_self=to == Address(local, self.current.port)):

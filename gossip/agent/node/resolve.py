@@ -23,6 +23,9 @@ A stuck lookup keeps its slot until the resolver gives up, even after `RESOLVE_T
 MAX_ADDRESSES_PER_NAME = 128
 """Maximum number of addresses kept for one name. A join does not need more than the first few."""
 
+MAX_DIRECT_NAMES = 256
+"""Maximum number of names that are known to resolve without the search list. The least recent is dropped."""
+
 _lookups: trio.lowlevel.RunVar[trio.CapacityLimiter] = trio.lowlevel.RunVar("lookups")
 
 
@@ -39,9 +42,13 @@ async def resolve(host: str, port: int) -> list[Address]:
     Raises:
         OSError: the name does not exist, or cannot be resolved at the moment. The message is a single line.
     """
+    return _addresses(await _records(host, port))
+
+
+async def _records(host: str, port: int) -> "_Found":
     try:
         with trio.fail_after(RESOLVE_TIMEOUT):
-            found = await _look_up(host, port)
+            return await _look_up(host, port)
     except trio.TooSlowError:
         raise OSError(f"lookup {host}: no answer within {RESOLVE_TIMEOUT:g}s") from None
     except socket.gaierror as error:
@@ -49,17 +56,44 @@ async def resolve(host: str, port: int) -> list[Address]:
         raise OSError(f"lookup {host}: {reason}") from None
     except UnicodeError:
         raise OSError(f"lookup {host!r}: not a host name") from None
+
+
+def _addresses(found: "_Found") -> list[Address]:
     addresses = dict.fromkeys(Address(str(where[0]), int(where[1])) for *_, where in found)
     return sorted(addresses, key=lambda address: ":" in address.host)[:MAX_ADDRESSES_PER_NAME]
 
 
-async def resolve_seed(text: str, default_port: int) -> Lookup:
-    """Resolve the seed `text`, which has the form ``[nodename/]host[:port]``."""
-    try:
-        seed = parse_seed(text, default_port)
-        return Lookup(tuple(await resolve(seed.host, seed.port)))
-    except (OSError, ValueError) as error:
-        return Lookup((), f"Failed to resolve {text}: {error}")
+class SeedResolver:
+    """Resolves seeds. A name that has once resolved without the DNS search list never uses that list again.
+
+    Docker drops the alias of a stopped container. The resolver then appends the search domains, and a
+    wildcard record may lead to another cluster. Kubernetes needs the search list from the first lookup.
+    """
+
+    def __init__(self, default_port: int) -> None:
+        self._default_port = default_port
+        self._direct: dict[str, None] = {}
+
+    async def resolve(self, text: str) -> Lookup:
+        """Resolve the seed `text`, which has the form ``[nodename/]host[:port]``."""
+        try:
+            seed = parse_seed(text, self._default_port)
+            return Lookup(tuple(await self._resolve_host(seed.host, seed.port)))
+        except (OSError, ValueError) as error:
+            return Lookup((), f"Failed to resolve {text}: {error}")
+
+    async def _resolve_host(self, host: str, port: int) -> list[Address]:
+        # /etc/hosts does not match a name with a final dot, so the name is first looked up as it is written.
+        found = await _records(host, port)
+        _, _, _, canonical_name, _ = found[0]
+        if canonical_name.lower() == host.lower():
+            self._direct.pop(host, None)
+            self._direct[host] = None
+            if len(self._direct) > MAX_DIRECT_NAMES:
+                del self._direct[next(iter(self._direct))]
+        elif host in self._direct:
+            return await resolve(f"{host}.", port)
+        return _addresses(found)
 
 
 _Found = list[tuple[int, int, int, str, tuple[str, int] | tuple[str, int, int, int] | tuple[int, bytes]]]
@@ -78,7 +112,10 @@ async def _look_up(host: str, port: int) -> _Found:
             raise
         found = list(
             await trio.to_thread.run_sync(
-                getaddrinfo_for_port, name, abandon_on_cancel=True, limiter=_limiter()
+                partial(getaddrinfo_for_port, flags=socket.AI_CANONNAME),
+                name,
+                abandon_on_cancel=True,
+                limiter=_limiter(),
             )
         )
     else:

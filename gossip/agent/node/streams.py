@@ -61,6 +61,10 @@ and all joins through this agent wait for it. Compression and decompression alwa
 T = TypeVar("T")
 
 
+class NoReplyError(RemoteProtocolError):
+    """The peer has closed a stream without a reply, as it does after a ping for another member."""
+
+
 class StreamHost(Protocol):
     """The part of the driver's interface that `Streams` uses to serve incoming streams."""
 
@@ -146,7 +150,7 @@ class Streams:
         finally:
             self.places.give_back(slot)
         if reply is None:
-            raise RemoteProtocolError("the peer closed the stream without an answer")
+            raise NoReplyError("the peer closed the stream without an answer")
         if isinstance(reply, ErrorMessage):
             raise RemoteProtocolError(f"remote error: {reply.text}")
         return reply

@@ -71,6 +71,7 @@ class Transport:
         close_on_fork(self._listener)
         self._is_ipv6 = udp.family == socket.AF_INET6
         name = udp.getsockname()
+        self.bound = Address(name[0], name[1])
         self.address = Address(host or name[0], name[1])
         self.traffic = SocketCounters()
         self._complaints = LogRateLimiter()
@@ -157,15 +158,15 @@ class Transport:
         self._listener.close()
 
 
-def open_transport(host: str, port: int) -> Transport:
+def open_transport(host: str, port: int, *, dual_stack: bool = False) -> Transport:
     """Bind a TCP listener and a UDP socket to the IP address `host` and `port`. Port 0 picks a free port.
 
-    As in Go, both 0.0.0.0 and :: cover IPv4 and IPv6.
+    The host :: covers IPv4 and IPv6. The host 0.0.0.0 covers IPv6 only with `dual_stack`.
 
     Raises:
         StartError: the address is in use, does not belong to this machine, or needs privileges.
     """
-    if host == EVERYWHERE:
+    if host == EVERYWHERE and dual_stack:
         with suppress(StartError):  # the kernel may have no IPv6, and any other error recurs below
             return Transport(*_bind_with_retries("::", port), host)
     return Transport(*_bind_with_retries(host, port))

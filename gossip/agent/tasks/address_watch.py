@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.node.advertise import guess_address, is_ipv6
+from gossip.agent.node.advertise import guess_address, is_ipv6, listens_on
 from gossip.agent.node.interfaces import UNSPECIFIED, Row, default_interface, interface_addresses
 from gossip.agent.tasks.address_events import AddressEvents
 from gossip.errors import StartError
@@ -39,8 +39,13 @@ AddressReader = Callable[[], Iterable[Row]]
 
 async def watch_machine_address(agent: "Agent") -> None:
     """Run `watch_address` with this machine's addresses."""
+    bound = agent.driver.transport.bound.host
+
+    def reachable_addresses() -> list[Row]:
+        return [row for row in interface_addresses() if listens_on(bound, row[1])]
+
     with AddressEvents() as events:
-        await watch_address(agent, interface_addresses, events.wait)
+        await watch_address(agent, reachable_addresses, events.wait)
 
 
 async def watch_address(

@@ -7,17 +7,21 @@ the core contacts by itself. See docs/protocol 8.3 and Serf's `command.go`.
 
 import logging
 from collections.abc import Sequence
+from functools import partial
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
 import trio
 
+from gossip.agent.config import image_defaults
 from gossip.agent.config.endpoint import GOSSIP_PORT, Endpoint, parse_seed
 from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED
 from gossip.agent.process_tuning import release_memory
 from gossip.agent.readiness import announce_ready
 from gossip.serf.effects import Effect, JoinEnded
+from gossip.serf.node import SerfNode
+from gossip.serf.seeds import SeedKind
 from gossip.settings.duration import Seconds
 
 if TYPE_CHECKING:
@@ -45,7 +49,7 @@ def report_start(agent: "Agent") -> None:
         "agent running",
         extra={
             "member": me.name,
-            "bind": driver.transport.address,
+            "bind": driver.transport.bound,
             "advertise": me.address,
             "rpc": agent.rpc_address or "off",
             "encrypted": driver.is_encrypted,
@@ -58,7 +62,7 @@ def report_start(agent: "Agent") -> None:
     if not driver.is_encrypted and not _is_loopback(driver.transport.address.host):
         log.warning(
             "gossip is not encrypted: anyone who can reach this address can join and forge members",
-            extra={"bind": driver.transport.address, "remedy": "--encrypt-file"},
+            extra={"bind": driver.transport.bound, "remedy": "--encrypt-file"},
         )
     has_seeds = config.start_join or config.retry_join  # a join can also choose a public address
     if driver.transport.address.host in UNSPECIFIED and _is_loopback(me.address.host) and not has_seeds:
@@ -107,23 +111,34 @@ async def join_at_start(agent: "Agent") -> None:
             return
         log.info("joined", extra={"contacted": result.contacted})
     if config.retry_join and not agent.is_leaving:
-        joins.watch(config.retry_join)
+        await trio.lowlevel.checkpoint()  # a task that starts at the same time sets `cached_seeds`
+        joins.start_checks()
         retries = RetryJoin(agent)
         agent.driver.observers.append(retries.observe)
-        agent.driver.apply(
-            lambda node, now: node.keep_joining(
-                config.retry_join,
-                replay=config.replay_on_join,
-                interval=config.retry_interval,
-                max_attempts=config.retry_max_attempts,
-                now=now,
-            )
-        )
+        agent.driver.apply(partial(_start_retry_join, agent))
         with trio.move_on_after(FIRST_JOIN):
             await retries.has_tried.wait()
     announce_ready(config.ready_fd, agent.environ)
     agent.ready.set()
     release_memory()
+
+
+def _start_retry_join(agent: "Agent", node: SerfNode, now: float) -> None:
+    """Give `node` the seeds in `retry_join`, each with its kind."""
+    config = agent.config
+    node.keep_joining(
+        config.retry_join,
+        replay=config.replay_on_join,
+        interval=config.retry_interval,
+        max_attempts=config.retry_max_attempts,
+        now=now,
+    )
+    for seed in config.retry_join:
+        if seed in agent.cached_seeds:
+            name = parse_seed(seed, 0).node
+            node.remember_seeds([seed], SeedKind.CACHED.value, [name] if name else [])
+        elif image_defaults.IS_IN_IMAGE and seed == image_defaults.SEED:
+            node.remember_seeds([seed], SeedKind.DEFAULT.value)
 
 
 async def report_rejoin(agent: "Agent") -> None:

@@ -34,8 +34,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     wrong.
 
     Every 'gossip deploy' and 'gossip drain' is listed too. Only a failed deploy counts as a problem.
-    Members that keep failing and returning, and problems that the load balancers report, are shown but do not
-    change the exit code.
+    These are shown but do not change the exit code: members that keep failing and returning, a lone container
+    that misses its default seed, and problems that the load balancers report.
     """
     from gossip.cli.tui.traffic import QUERY_TIMEOUT, query_traffic
 
@@ -71,7 +71,7 @@ def _summary(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> str:
     if not count and traffic:
         return f"{traffic[0].severity}: {examined}; the network works, but see 'gossip status'"
     if not count and diagnosis.notices:
-        return f"warning: {examined}; the network works now, but see above"
+        return f"warning: {examined}; no check failed, but see above"
     if not count:
         return f"healthy: {examined}; UDP, full datagrams and TCP get through"
     return f"{counted(count, 'finding')}: {examined}"

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from gossip.agent.node import resolve as resolve_module
-from gossip.agent.node.resolve import MAX_ADDRESSES_PER_NAME, MAX_LOOKUPS, resolve
+from gossip.agent.node.resolve import MAX_ADDRESSES_PER_NAME, MAX_LOOKUPS, SeedResolver, resolve
 from gossip.wire.address import Address
 
 
@@ -126,3 +126,21 @@ async def test_stuck_lookups_block_only_their_own_threads(stuck):
     with trio.fail_after(5):
         await trio.to_thread.run_sync(lambda: None)
         assert await resolve("127.0.0.1", 5) == [Address("127.0.0.1", 5)]
+
+
+@pytest.mark.trio
+async def test_only_the_latest_names_are_kept_off_the_search_list(monkeypatch):
+    suffix = b""
+
+    def look_up(host, port, family=0, type=0, proto=0, flags=0):
+        if flags & socket.AI_NUMERICHOST or host.endswith(b"."):
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return [(socket.AF_INET, type, 6, (host + suffix).decode(), ("10.0.0.1", port))]
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    monkeypatch.setattr(resolve_module, "MAX_DIRECT_NAMES", 2)
+    resolver = SeedResolver(7946)
+    for name in "abac":
+        await resolver.resolve(name)
+    suffix = b".corp.test"
+    assert [name for name in "abc" if (await resolver.resolve(name)).addresses] == ["b"]

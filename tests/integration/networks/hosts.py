@@ -20,13 +20,13 @@ GATEWAY_NETWORK = (
 class Names:
     """The /etc/hosts of the agents that `starter` starts. Other names go to `server`, if there is one."""
 
-    def __init__(self, folder: Path, server: str = "") -> None:
+    def __init__(self, folder: Path, server: str = "", search: str = ".") -> None:
         folder.mkdir(exist_ok=True)
         self._hosts = folder / "hosts"
         files = {
             "hosts": "",
             "nsswitch.conf": "hosts: files dns\n" if server else "hosts: files\n",
-            "resolv.conf": f"nameserver {server}\noptions timeout:30 attempts:5\n",
+            "resolv.conf": f"nameserver {server}\nsearch {search}\noptions timeout:30 attempts:5\n",
         }
         for name, content in files.items():
             (folder / name).write_text(content)

@@ -8,6 +8,7 @@ from tests.integration.networks.hosts import (
     TIMEOUT,
     Names,
     behind,
+    inside,
     wait_for_cluster,
 )
 from tests.support.agents import SERF
@@ -83,6 +84,54 @@ def test_hosts_that_share_only_ipv6_form_a_cluster(net, has_docker):
         agents.append(net.start(f"n{number}", *EVERYWHERE, "-retry-join=fd00::1", network=network))
     wait_for_cluster(*agents)
     assert {row.address for row in agents[0].members().values()} == {"[fd00::1]:7946", "[fd00::2]:7946"}
+
+
+def dual_stack_seed(net, names, *options):
+    """Start an agent with IPv4 and IPv6, and make the seed's name resolve to both addresses."""
+    seed = net.start("seed", *options, network=["addr add fd00::1/64 dev eth0 nodad"])
+    names.resolve_seed_to(seed.host, "fd00::1")
+    return seed
+
+
+ONLY_IPV6 = ("addr flush dev eth0", "addr add fd00::2/64 dev eth0 nodad")
+
+
+@pytest.mark.needs("ipv6")
+@pytest.mark.parametrize("flag", ["-retry-join", "-join"])
+def test_host_whose_ipv4_address_comes_late_advertises_ipv4(net, tmp_path, flag):
+    names = Names(tmp_path)
+    seed = dual_stack_seed(net, names, "-bind=:7946")
+    without_limit = (
+        "from gossip.agent.node import advertise; advertise.IPV4_HEAD_START = 3600; "
+        "from gossip.cli.main import main; main()"
+    )
+    starter = (*names.starter[:-2], "-c", without_limit)
+    web = net.start("web", "-bind=:7946", f"{flag}=gossip", starter=starter, network=ONLY_IPV6)
+    assert list(web.members()) == ["web"]
+    inside(web.namespace, f"ip addr add {web.host}/24 dev eth0")
+    wait_for_cluster(seed, web)
+    assert seed.members()["web"].address == f"{web.host}:7946"
+
+
+@pytest.mark.needs("ipv6")
+@pytest.mark.parametrize("flag", ["-retry-join", "-join"])
+def test_host_without_ipv4_joins_a_dual_stack_seed(net, tmp_path, flag):
+    names = Names(tmp_path)
+    seed = dual_stack_seed(net, names, "-bind=:7946")
+    web = net.start("web", "-bind=:7946", f"{flag}=gossip", starter=names.starter, network=ONLY_IPV6)
+    wait_for_cluster(seed, web)
+    assert seed.members()["web"].address == "[fd00::2]:7946"
+
+
+@pytest.mark.needs("ipv6")
+@pytest.mark.parametrize(("bind", "bound"), [("0.0.0.0:7946", "0.0.0.0:7946"), (":7946", "[::]:7946")])
+def test_explicit_ipv4_wildcard_keeps_ipv6_closed_and_the_log_has_the_real_address(
+    net, tmp_path, bind, bound
+):
+    seed = dual_stack_seed(net, Names(tmp_path), f"-bind={bind}")
+    outside = net.start("outside", "-bind=:7946", network=ONLY_IPV6)
+    assert (outside.run("join", "fd00::1").returncode == 0) is (bound == "[::]:7946")
+    assert f"bind={bound}" in seed.log.read_text()
 
 
 def test_error_for_port_7946_names_swarm(net):

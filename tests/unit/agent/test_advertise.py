@@ -8,8 +8,11 @@ from gossip.agent.node.advertise import (
     adopts_outgoing,
     guess_address,
     has_better_join,
+    listens_on,
+    second_choices,
 )
 from gossip.errors import StartError
+from gossip.wire.address import Address
 
 UNSUITABLE = [
     ("lo", "127.0.0.1"),
@@ -69,7 +72,25 @@ def test_peer_decides_only_in_a_family_that_its_cluster_uses():
     assert not adopts_incoming("fd00::7", MACHINE, ["10.1.2.4"])
 
 
-def test_joins_wait_for_the_advertised_address_then_its_family_then_any_but_loopback():
+def test_joins_wait_for_the_advertised_address_then_ipv4_then_any_but_loopback():
     ranked = ["10.1.2.3", "172.17.0.1", "fd00::7", "127.0.0.1"]
     for rank, local in enumerate(ranked):
         assert [other for other in ranked if has_better_join(local, [other], "10.1.2.3")] == ranked[:rank]
+
+
+def test_ipv4_is_preferred_to_a_guessed_ipv6_address_unless_the_agent_binds_to_ipv6():
+    assert has_better_join("fd00::7", ["10.1.2.3"], "fd00::7")
+    assert has_better_join("10.1.2.3", ["fd00::7"], "10.1.2.3", ipv6=True)
+
+
+@pytest.mark.parametrize(
+    ("hosts", "waiting"),
+    [(["10.0.0.1", "fd00::1"], ["fd00::1"]), (["fd00::1"], []), (["127.0.0.1", "::1", "fd00::1"], [])],
+)
+def test_ipv6_addresses_wait_only_if_the_seed_also_has_a_routable_ipv4_address(hosts, waiting):
+    assert [to.host for to in second_choices([Address(host, 7946) for host in hosts])] == waiting
+
+
+def test_ipv4_wildcard_does_not_cover_ipv6():
+    assert [listens_on("0.0.0.0", host) for host in ("10.1.2.3", "fd00::7")] == [True, False]
+    assert [listens_on("::", host) for host in ("10.1.2.3", "fd00::7")] == [True, True]

@@ -7,6 +7,7 @@ from gossip.recording.recorder import MAX_INPUT_BYTES, MAX_INPUTS, VERBS, Record
 from gossip.recording.recording import encode_recording
 from gossip.recording.state_codec import dump_state
 from gossip.serf.node import SerfNode
+from gossip.swim.effects import OpenPushPull
 from gossip.wire.codec import encode
 from tests.unit.recording.harness import START, Recorded, new_node
 from tests.unit.serf.harness import address_of, alive
@@ -28,6 +29,8 @@ READS = {
     "rejected",
     "retransmit_limit",
     "saved_state",
+    "seeds",
+    "expected_names",
     "stats",
     "status",
     "suspects",
@@ -54,6 +57,7 @@ def test_reads_change_nothing():
         "coordinate": ["n1"],
         "is_suspect": ["n1"],
         "member": ["n1"],
+        "expected_names": [OpenPushPull(address_of("n1"), "n1", join=False)],
     }
     for name in READS - {"answer_stream_ping"}:
         found = getattr(recorded.node, name)

@@ -42,7 +42,8 @@ from gossip.wire.address import Address
         (rejoin.JITTER, 0.5),
         (rejoin.SEED_CONTACTS_PER_ROUND, 3),
         (rejoin.MAX_FOLLOW_UPS, 5),
-        (seeds.MAX_SEEDS, 64),
+        (seeds.MAX_ONE_OFF_SEEDS, 64),
+        (seeds.MAX_EXPECTED_NAMES, 8),
     ],
 )
 def test_limit_has_its_documented_value(limit: float, number: float) -> None:

@@ -4,14 +4,16 @@ from random import Random
 
 import pytest
 
+from gossip.errors import LocalProtocolError
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
-from gossip.serf.join import JOIN
+from gossip.serf.join import JOIN, NO_ATTEMPT
 from gossip.serf.lost_members import MAX_LOST
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.rejoin import AGAIN, FOLLOW_UP_DELAY, MAX_FOLLOW_UPS, REJOIN
 from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.serf.seeds import RECHECK_PERIOD
+from gossip.swim.config import SwimConfig
 from gossip.swim.effects import OpenPushPull
 from gossip.wire.messages import MemberState
 from tests.unit.serf.harness import ME, PORT, Rig, address_of, host, past, rig_of, state
@@ -436,3 +438,65 @@ def test_restarted_node_with_peers_always_tries_its_lost_members():
     rig.forget()
     rig.advance(2.0)
     assert {(each.node in ("n0", "n2"), each.join) for each in rig.emitted(OpenPushPull)} == {(True, False)}
+
+
+# --- name checks ------------------------------------------------------------------------------------------
+
+CHECKING = SerfConfig(swim=SwimConfig(check_names=True))
+
+
+@pytest.mark.parametrize(("config", "names"), [(CHECKING, ("n1",)), (SerfConfig(), ())])
+def test_reconnect_is_meant_for_the_failed_member(config, names):
+    rig = Rig(config, members=["n1"])
+    rig.fail("n1")
+    rig.advance(5.0)
+    assert {rig.node.expected_names(effect) for effect in rig.emitted(OpenPushPull)} == {names}
+
+
+def test_push_pull_with_an_unknown_peer_expects_no_name():
+    to = address_of("n1")
+    assert Rig(CHECKING).node.expected_names(OpenPushPull(to, str(to), join=True)) == ()
+
+
+@pytest.mark.parametrize(("seed", "names"), [("n1", {"n1"}), ("proxy", {ME, "n1", "n2"})])
+def test_one_off_seed_is_contacted_again_only_for_the_members_that_may_have_responded(seed, names):
+    rig = Rig(CHECKING, members=["n1", "n2"])
+    to = address_of(seed)
+    for _ in range(2):  # a new command may reach any agent
+        rig.forget()
+        attempt = rig.node.join(["seed"])
+        resolve_all(rig, {"seed": (to,)})
+        assert [*map(rig.node.expected_names, rig.emitted(ContactSeed))] == [()]
+        rig.node.contact_ended(attempt, to, "", met_others=True, now=rig.now)
+    rig.forget()
+    rig.leave("n2")
+    rig.advance(2.0)
+    resolve_all(rig, {"seed": (address_of("other-site"),)})
+    (contact,) = rig.emitted(ContactSeed)
+    assert set(rig.node.expected_names(contact)) == names
+
+
+def test_cached_seeds_are_used_only_until_the_first_peer():
+    rig = Rig(CHECKING)
+    rig.node.keep_joining(["cached"], now=rig.now, interval=1.0)
+    rig.node.remember_seeds(["cached"], "cached", ["n1"])
+    assert seed_lookups(rig) == [("cached",)]
+    resolve_all(rig)
+    rig.meet("n2")
+    rig.leave("n2")
+    rig.forget()
+    rig.advance(60.0)
+    assert seed_lookups(rig) == []
+
+
+def test_lookup_without_an_attempt_updates_the_seed():
+    rig = Rig(CHECKING)
+    rig.node.remember_seeds(["seed"])
+    rig.node.seeds_resolved(NO_ATTEMPT, {"seed": (address_of("n1"),)}, (), rig.now)
+    assert rig.node.seeds.addresses("seed") == (address_of("n1"),)
+    assert rig.emitted(ContactSeed) == []
+
+
+def test_unknown_kind_of_seed_is_rejected():
+    with pytest.raises(LocalProtocolError, match="unknown kind of seed 'typo'"):
+        Rig().node.remember_seeds(["seed"], "typo")

@@ -1,6 +1,13 @@
 """Tests for working out which seeds are missing from the cluster."""
 
-from gossip.serf.seeds import MAX_SEEDS, RECHECK_PERIOD, Seeds
+from gossip.serf.seeds import (
+    MAX_EXPECTED_NAMES,
+    MAX_ONE_OFF_SEEDS,
+    RECHECK_PERIOD,
+    SeedKind,
+    Seeds,
+    SeedTerms,
+)
 from gossip.wire.address import Address
 
 HERE, THERE = Address("10.0.0.1", 7946), Address("10.0.0.2", 7946)
@@ -73,15 +80,62 @@ def test_addresses_of_names_that_are_not_seeds_are_ignored():
     assert seeds.names() == ()
 
 
-def test_oldest_seed_is_evicted_at_the_limit():
+def test_oldest_one_off_seed_is_evicted_at_the_limit_and_configured_seeds_stay():
+    seeds = seeds_at(HERE)
+    seeds.remember_one_off(["web", *map(str, range(MAX_ONE_OFF_SEEDS))])
+    assert len(seeds) == 1 + MAX_ONE_OFF_SEEDS
+    seeds.remember_one_off(["new"])
+    assert len(seeds) == 1 + MAX_ONE_OFF_SEEDS
+    assert (*seeds.names()[:2], seeds.names()[-1]) == ("web", "1", "new")
+    assert seeds.kind("web") is SeedKind.CONFIGURED
+
+
+def one_off_at(*addresses):
     seeds = Seeds()
-    seeds.remember(map(str, range(MAX_SEEDS)))
-    assert len(seeds) == MAX_SEEDS
-    seeds.remember(["0"])
-    assert seeds.names()[0] == "0"
-    seeds.remember(["new"])
-    assert len(seeds) == MAX_SEEDS
-    assert (seeds.names()[0], seeds.names()[-1]) == ("1", "new")
+    seeds.remember_one_off(["web"])
+    seeds.resolved({"web": addresses})
+    return seeds
+
+
+def test_one_off_seed_leads_only_to_the_members_that_have_responded_even_after_it_moves():
+    seeds = one_off_at(HERE)
+    seeds.tie_one_off(THERE, ["other"])
+    assert seeds.expected_names(HERE) == ()
+    seeds.tie_one_off(HERE, ["lb"])
+    seeds.resolved({"web": (THERE,)})
+    assert seeds.addresses("web") == (THERE,)
+    assert seeds.expected_names(THERE) == ("lb",)
+
+
+def test_one_off_seed_keeps_its_latest_members_at_the_limit():
+    seeds = one_off_at(HERE)
+    for number in range(MAX_EXPECTED_NAMES + 1):
+        seeds.tie_one_off(HERE, [str(number)])
+    assert sorted(map(int, seeds.expected_names(HERE))) == list(range(1, MAX_EXPECTED_NAMES + 1))
+
+
+def test_failed_command_drops_only_the_one_off_seeds_that_never_responded():
+    seeds = one_off_at(HERE)
+    seeds.tie_one_off(HERE, ["lb"])
+    seeds.remember(["configured"])
+    seeds.remember_one_off(["typo"])
+    seeds.forget_unanswered(["web", "configured", "typo", "typo"])
+    assert seeds.names() == ("web", "configured")
+
+
+def test_configured_seed_leads_to_any_agent_even_at_the_address_of_a_cached_seed():
+    seeds = seeds_at(HERE)
+    seeds.remember(["cached"], SeedTerms(SeedKind.CACHED, ("web-1",)))
+    seeds.resolved({"cached": (HERE, THERE)})
+    assert (seeds.expected_names(HERE), seeds.expected_names(THERE)) == ((), ("web-1",))
+
+
+def test_only_cached_seeds_expire_with_the_first_peer():
+    seeds = Seeds()
+    for kind in SeedKind:
+        seeds.remember([kind.value], SeedTerms(kind))
+    assert seeds.unexpired(seeds.names(), was_member=False) == seeds.names()
+    assert seeds.unexpired(seeds.names(), was_member=True) == ("configured", "default", "one-off")
 
 
 def test_a_seed_that_returns_to_an_earlier_address_must_respond_there_again():

@@ -1,18 +1,19 @@
-"""What the agent knows about its seeds' addresses, and which of them to contact next. Pure.
+"""Decides when the agent checks its seeds, and which of their addresses it contacts. Pure.
 
 The protocol core contacts the seeds only while it misses a member or a seed. But a name can gain addresses
 while nothing is missing: when hosts boot, it may resolve only to nearby containers, so that several groups
-form. The agent therefore checks its seeds periodically, and contacts the addresses that no live member has.
+form. The agent therefore checks its configured seeds periodically, and contacts the addresses that no live
+member has.
 """
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable
 from enum import Enum, auto
 from ipaddress import ip_address
 from math import inf
 from typing import NamedTuple
 
 from gossip.agent.config.endpoint import parse_seed
-from gossip.serf.seeds import MAX_SEEDS
+from gossip.serf.seeds import SeedKind, Seeds
 from gossip.wire.address import Address
 
 CHECK_INTERVAL = 5.0
@@ -74,33 +75,25 @@ def _is_name(seed: str) -> bool:
     return False
 
 
-class SeedTable:
-    """The seeds of one agent, their latest addresses, and the results of contacting those."""
+def seeds_to_check(seeds: Seeds, *, is_alone: bool) -> list[str]:
+    """Return the seeds for a periodic check.
+
+    An IP address cannot change, so the core's contacts suffice. An agent without peers checks it anyway,
+    because the core's next attempt may be waiting for another seed.
+    """
+    lasting = seeds.of_kind(SeedKind.CONFIGURED, SeedKind.DEFAULT)
+    return [seed for seed in lasting if is_alone or _is_name(seed)]
+
+
+class ContactHistory:
+    """The results of contacting the addresses of seeds."""
 
     def __init__(self) -> None:
-        self._addresses: dict[str, Sequence[Address]] = {}
         self._contacts: dict[Address, _Contacts] = {}
 
-    @property
-    def seeds(self) -> list[str]:
-        """The seeds, oldest first."""
-        return list(self._addresses)
-
-    def addresses(self, seed: str) -> Sequence[Address]:
-        """Return the result of the latest lookup of `seed`."""
-        return self._addresses.get(seed, ())
-
-    def remember(self, seeds: Iterable[str]) -> None:
-        """Add `seeds`. Beyond `MAX_SEEDS`, new seeds are ignored, so that the configured ones stay."""
-        for seed in seeds:
-            if len(self._addresses) < MAX_SEEDS:
-                self._addresses.setdefault(seed, ())
-
-    def resolved(self, seed: str, addresses: Sequence[Address]) -> None:
-        """Store the result of a lookup, and forget the addresses that no seed has any more."""
-        if seed in self._addresses:
-            self._addresses[seed] = addresses
-        current = {address for found in self._addresses.values() for address in found}
+    def prune(self, seeds: Seeds) -> None:
+        """Forget the addresses that none of the `seeds` has any more."""
+        current = {address for seed in seeds.names() for address in seeds.addresses(seed)}
         self._contacts = {to: contacts for to, contacts in self._contacts.items() if to in current}
 
     def contacted(self, to: Address, outcome: Outcome, now: float) -> None:
@@ -109,22 +102,14 @@ class SeedTable:
         first_at = earlier.first_at if earlier and earlier.outcome is outcome else now
         self._contacts[to] = _Contacts(outcome, first_at, now)
 
-    def to_check(self, *, is_alone: bool) -> list[str]:
-        """Return the seeds for a periodic check.
-
-        An IP address cannot change, so the core's contacts suffice. An agent without peers checks it anyway,
-        because the core's next attempt may be waiting for another seed.
-        """
-        return [seed for seed in self._addresses if is_alone or _is_name(seed)]
-
     def to_contact(self, found: Iterable[Address], skipped: Container[Address], now: float) -> list[Address]:
         """Return which of a seed's addresses to contact now. Those that were never tried come first."""
         due = [to for to in found if to not in skipped and self._due_at(to) <= now]
         return sorted(due, key=self._due_at)[:CONTACTS_PER_CHECK]
 
-    def silent(self, seed: str, now: float) -> list[Address]:
-        """Return the addresses of `seed` that neither accept nor refuse connections."""
-        return [to for to in self.addresses(seed) if self._is_silent(to, now)]
+    def silent(self, addresses: Iterable[Address], now: float) -> list[Address]:
+        """Return those of `addresses` that neither accept nor refuse connections."""
+        return [to for to in addresses if self._is_silent(to, now)]
 
     def _is_silent(self, to: Address, now: float) -> bool:
         contacts = self._contacts.get(to)
