@@ -6,7 +6,7 @@ has that content backed up before gossip-lb may replace it. It also saves and lo
 they were changed through HAProxy's socket.
 
 In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never undone.
-`lb.daemon.config_watcher` validates and applies such an edit.
+`lb.daemon.watch` validates and applies such an edit.
 """
 
 import logging

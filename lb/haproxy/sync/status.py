@@ -20,7 +20,7 @@ class Blocker(Enum):
     REJECTED_EDIT = auto()  # the operator's edit of haproxy.cfg or of the template does not work
     UNREADABLE_FILE = auto()
     EXTERNAL_CHANGE = auto()  # with --on-foreign-edit=hold
-    USER_EDIT = auto()  # `lb.daemon.config_watcher` validates it, and then requests a new configuration
+    USER_EDIT = auto()  # `lb.daemon.watch` validates it, and then requests a new configuration
     REJECTED = auto()
     RECENT_RELOAD = auto()
     OLD_WORKERS = auto()

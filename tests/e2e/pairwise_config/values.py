@@ -61,6 +61,7 @@ TYPICAL: Mapping[str, Values] = {
     "lb.stats_auth": ("me:secret",),
     "lb.health_check": ("GET /", "/"),
     "lb.health_check_interval": ("200ms",),
+    "lb.wait_for_server": ("2s",),
     "lb.error_page_503": ("{dir}/plain.cfg",),  # any text is a page
     "lb.proxy_protocol_from": (("192.0.2.0/24",),),
     "lb.trusted_proxies": (("10.99.0.0/16",),),

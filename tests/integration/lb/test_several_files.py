@@ -80,13 +80,12 @@ async def test_settings_in_another_file_are_not_overridden_before_or_after_an_ed
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
         text = site.config.read_text()
-        assert "timeout check" not in text
         assert "stats socket" not in text
         assert "default-server inter 700ms\n" in text
         assert "fastinter" not in text
         edit(head, "timeout check 10s", "retries 7")
-        edit(head, " inter 700ms", " maxconn 70")  # with an interval of the operator's, no timeout is added
-        await eventually_async(lambda: "timeout check" in site.config.read_text())
+        edit(head, " inter 700ms", " maxconn 70")  # with an interval of the operator's, no timing is added
+        await eventually_async(lambda: "fastinter" in site.config.read_text())
         await scene.runs("a")
         assert "retries" not in site.config.read_text()
     assert not logged(caplog, "lb.refused")
@@ -186,6 +185,6 @@ async def test_files_of_an_haproxy_that_starts_later_are_discovered(
         async with reading(site, head, site.config.parent):
             await scene.runs("a")
             await eventually_async(lambda: "retries 3" in site.config.read_text())
-            assert "timeout check" not in site.config.read_text()
+            assert "fastinter" not in site.config.read_text()
             assert "stats socket" not in site.config.read_text()
     assert "refuses its file" not in caplog.text

@@ -60,6 +60,7 @@ BAD = {
     "stats_bind": ("0.0.0.0:80", "the page has no password"),
     "stats_auth": ("ops", "stats_auth: write it like USER:PASSWORD"),
     "health_check": ("healthz", "health_check 'healthz': write it like '/healthz' or 'GET /healthz'"),
+    "wait_for_server": ("30", "wait_for_server '30': use a duration such as 30s, up to 10m, or 'off'"),
     "health_check_interval": ("1ms", "health_check_interval '1ms': use from 100ms to 1m"),
     "error_page_503": ("503.html", "use the absolute path"),
     "proxy_protocol_from": ("all", "'all' is not an address or a network"),
