@@ -18,6 +18,7 @@ services:
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_RETRY_JOIN: ${SEED:-}
       GOSSIP_LB_LISTEN: ${ADDRESS:-}:${HTTP_PORT:-8080}
+      GOSSIP_LB_WAIT_FOR_SERVER: ${WAIT_FOR_SERVER:-} # such as 30s; otherwise requests fail while no server is up
       GOSSIP_LB_ROUTES: ${ROUTES:-} # such as "*=web,shop.example.com=shop"
       GOSSIP_LB_HEALTH_CHECK: ${HEALTH_CHECK:-} # such as "GET /health"; otherwise an open port is enough
 

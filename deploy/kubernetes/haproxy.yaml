@@ -25,6 +25,7 @@ spec:
           env:
             - {name: GOSSIP_NODE_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: GOSSIP_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: GOSSIP_LB_WAIT_FOR_SERVER, value: 30s} # requests wait while no web pod is ready
             - {name: GOSSIP_ENCRYPT_FILE, value: /etc/gossip/key}
           ports:
             - {name: http, containerPort: 8080}

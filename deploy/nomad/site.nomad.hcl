@@ -118,9 +118,10 @@ job "site" {
       }
 
       env {
-        GOSSIP_NODE_NAME    = "haproxy-${NOMAD_SHORT_ALLOC_ID}"
-        GOSSIP_ADVERTISE    = "${NOMAD_ADDR_gossip}"
-        GOSSIP_ENCRYPT_FILE = "/secrets/gossip.key"
+        GOSSIP_NODE_NAME          = "haproxy-${NOMAD_SHORT_ALLOC_ID}"
+        GOSSIP_ADVERTISE          = "${NOMAD_ADDR_gossip}"
+        GOSSIP_ENCRYPT_FILE       = "/secrets/gossip.key"
+        GOSSIP_LB_WAIT_FOR_SERVER = "30s"
       }
 
       template {
