@@ -3,6 +3,8 @@
 import os
 
 MAX_READ = 8192
+_START_TIME = 19
+"""The index of the start time in `process_fields`. It is field 22 in proc(5)."""
 
 
 def read_file(path: str) -> str:
@@ -17,3 +19,9 @@ def read_file(path: str) -> str:
 def process_fields(pid: int) -> list[str]:
     """Return the fields of /proc/PID/stat that follow the command's name, or none if the process is gone."""
     return read_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
+
+
+def start_ticks(pid: int) -> int | None:
+    """Return when a process started, in clock ticks since boot, or None if it has exited."""
+    fields = process_fields(pid)
+    return int(fields[_START_TIME]) if fields and fields[0] not in "ZX" else None

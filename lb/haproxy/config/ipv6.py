@@ -6,15 +6,10 @@ port 80, and could not tell HAProxy's own listener from that of another program.
 
 import socket
 from collections.abc import Collection, Iterable
-from contextlib import suppress
-from itertools import islice, takewhile
-from pathlib import Path
 
 from gossip.errors import os_reason
+from gossip.tcp_listeners import all_listeners
 from lb.haproxy.config.bind import Listener, listeners
-
-_LISTEN = "0A"
-"""The state of a listening socket in ``/proc/net/tcp``. The kernel lists these sockets first."""
 
 
 def why_no_ipv6(ports: Iterable[int], configured: Collection[Listener]) -> dict[int, str]:
@@ -26,10 +21,11 @@ def why_no_ipv6(ports: Iterable[int], configured: Collection[Listener]) -> dict[
         socket.socket(socket.AF_INET6).close()
     except OSError as error:
         return dict.fromkeys(ports, f"this host has no IPv6 ({os_reason(error)})")
-    taken = _listening_ports("tcp6")
+    listening = all_listeners()
+    taken, taken_ipv4 = ({port for host, port, _ in listening if host.version == v} for v in (6, 4))
     # HAProxy runs only if it has bound all its addresses. So a configured IPv6 port counts as HAProxy's own,
     # unless the configuration also has that port for IPv4, and nothing listens there.
-    unbound = {each.port for each in configured if ":" not in each.host} - _listening_ports("tcp")
+    unbound = {each.port for each in configured if ":" not in each.host} - taken_ipv4
     own = ipv6_ports(configured) - unbound
     return {port: "another program listens there" for port in ports if port in taken - own}
 
@@ -43,10 +39,3 @@ def has_unusable_ipv6(content: bytes) -> bool:
 def ipv6_ports(addresses: Iterable[Listener]) -> set[int]:
     """Return the ports of the IPv6 `addresses`."""
     return {listener.port for listener in addresses if ":" in listener.host}
-
-
-def _listening_ports(table: str) -> set[int]:
-    with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as lines:
-        rows = takewhile(lambda row: row[3] == _LISTEN, map(str.split, islice(lines, 1, None)))
-        return {int(row[1].rpartition(":")[2], 16) for row in rows}
-    return set()

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from gossip.kernel_files import start_ticks
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 
@@ -26,11 +27,6 @@ VALIDATION_OPTIONS = ("-C", "-L", "-m", "-n", "-N")
 """The options that take a value and affect whether a configuration is valid.
 
 They set the directory for relative paths, the local peer name, and the memory and connection limits.
-"""
-_START_TIME = 19
-"""The index of the start time in ``/proc/PID/stat``, counted from the field after the program name.
-
-This is field 22 in proc(5). Its unit is clock ticks since boot.
 """
 
 
@@ -54,7 +50,7 @@ def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None
     `planned_file` is a file that may not exist yet. It is included in `files` if HAProxy loads its directory.
     """
     try:
-        start_time = _start_time(pid)
+        start_time = start_ticks(pid)
         arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         directory = Path(f"/proc/{pid}/cwd").readlink()
     except OSError:
@@ -112,7 +108,7 @@ class ProcessRecord:
             SwapError: the file cannot be written.
             OSError: the process has exited.
         """
-        start_time = _start_time(pid)
+        start_time = start_ticks(pid)
         if start_time is None:
             raise ProcessLookupError(f"process {pid} is gone")
         self._file.save(_RecordedProcess(pid, start_time, _boot_id()))
@@ -138,12 +134,6 @@ class _RecordedProcess(Struct, frozen=True):
     pid: int
     start_time: int
     boot_id: str
-
-
-def _start_time(pid: int) -> int | None:
-    """Return the start time of `pid`, or None if the process has exited and is waiting to be reaped."""
-    fields = Path(f"/proc/{pid}/stat").read_text("utf-8", "replace").rpartition(")")[2].split()
-    return None if fields[0] in "ZX" else int(fields[_START_TIME])
 
 
 def _boot_id() -> str:

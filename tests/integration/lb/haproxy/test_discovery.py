@@ -64,7 +64,7 @@ def test_exited_process_cannot_be_identified_or_recorded(tmp_path: Path) -> None
         record.write(gone)
     os.waitpid(gone, 0)
     assert identify(gone) is None
-    with pytest.raises(OSError, match="No such"):
+    with pytest.raises(ProcessLookupError):
         record.write(gone)
     assert list(tmp_path.iterdir()) == []
 
