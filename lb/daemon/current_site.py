@@ -10,7 +10,6 @@ from contextlib import suppress
 from pathlib import Path
 
 import trio
-from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.tasks.reload import Accept, changed_keys
@@ -84,17 +83,19 @@ class CurrentSite:
     def _note_decision(self, step: PlanStep, _now: float) -> None:
         self._is_taking_over &= not step.after.servers
 
-    def install(self, site: Site, reason: str) -> None:
-        """Make `site` the current site, with its newest certificates. `reason` appears in the history."""
+    def install(self, site: Site, reason: str | None) -> None:
+        """Make `site` the current site, with its newest certificates.
+
+        `reason` appears in the history. Without one, HAProxy gets the site with the next change of servers.
+        """
         before, self.site = self.site, site.with_current_certificates()
         self._use_mode()
         self._applier.reconfigure(site.settings.deployment)
         if site.plan != before.plan:
             self._controller.reconfigure(site.plan)
         if self._is_taking_over and site.mode is not SiteMode.IN_PLACE:
-            self._balancer.renderer = self.site.renderer
-        else:
-            self._balancer.use_renderer(self.site.renderer, reason, self._controller.decisions.plan)
+            reason = None
+        self._balancer.use_renderer(self.site.renderer, reason, self._controller.decisions.plan)
         self.installed.set()
         self.installed = trio.Event()
 
@@ -210,6 +211,10 @@ class CurrentSite:
         if site.mode is SiteMode.IN_PLACE:  # a symbolic link may have changed
             self._target.haproxy.use_state_file(site.settings.sockets.state_file)
         self._applier.note_edit_result(None)
+        if site.plan.backends[0] != self.site.plan.backends[0]:
+            # Members that name no backend move now. Their new backend must not start without them.
+            self.install(site, None)
+            await self._controller.review()
         self.install(site, reason)
 
     async def _add_backends(self, site: Site) -> None:
@@ -220,10 +225,7 @@ class CurrentSite:
         added = {*settings.backends} - {*self.site.settings.backends}
         with suppress(GossipError):  # the old template may be gone; `site` works nevertheless
             interim = await trio.to_thread.run_sync(self._load, settings)
-            # Members that name no backend get servers in their new backend now.
-            order = sorted(settings.backends, key=lambda name: name != site.settings.backends[0])
-            plan = replace(interim.plan, backends=tuple(order))
-            await self._install_loaded(replace(interim, plan=plan), _RELOADED)
+            await self._install_loaded(interim, _RELOADED)
             await self._wait_for_servers(added)
 
     async def _wait_for_servers(self, backends: Set[str]) -> None:

@@ -94,7 +94,12 @@ def prepare_files(site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: 
             raise ConfigError(str(error)) from error
     haproxy.truncate_state_file()
     if must_write:
-        file.swap(content)  # any process may start HAProxy with this file at any time
+        try:
+            file.swap(content)  # any process may start HAProxy with this file at any time
+        except RejectedError as error:
+            if site.plan.waits:  # HAProxy may lack Lua, and no restart would help
+                raise ConfigError(str(error)) from error
+            raise
     elif site.mode is SiteMode.IN_PLACE:
         _check_in_place(site, file, content)
     return restored

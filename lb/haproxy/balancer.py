@@ -36,7 +36,7 @@ class HAProxyBalancer:
     """Renders each plan with `renderer`, and has `applier` apply the result to `target`."""
 
     def __init__(self, renderer: ConfigRenderer, applier: ConfigApplier, target: SyncTarget) -> None:
-        self.renderer = renderer
+        self._renderer = renderer
         self._applier = applier
         self._target = target
         self._plan = Plan(())
@@ -62,7 +62,7 @@ class HAProxyBalancer:
         """Request the configuration for `plan`. If it cannot be rendered, the current one stays."""
         self._target.admin_states.note_plan(self._use_plan(plan), self._servers)
         request, size = self._requests, len(self._servers)
-        rendered = await offload(size, _render, self.renderer, plan)
+        rendered = await offload(size, _render, self._renderer, plan)
         if request == self._requests:  # otherwise `use_renderer` has requested a newer one meanwhile
             self._request(plan, rendered)
 
@@ -217,18 +217,26 @@ class HAProxyBalancer:
         Raises:
             ConfigError: it cannot be rendered.
         """
-        return self.renderer.render(plan)
+        return self._renderer.render(plan)
 
     async def prepare_renderer(self, renderer: ConfigRenderer, plan: Plan) -> None:
         """Render `plan` ahead of `use_renderer`, which would block the event loop on a large site."""
         self._prepared = renderer, plan, await offload(len(self._servers), _render, renderer, plan)
 
     def use_renderer(
-        self, renderer: ConfigRenderer, reason: str = "configuration reloaded", plan: Plan | None = None
+        self,
+        renderer: ConfigRenderer,
+        reason: str | None = "configuration reloaded",
+        plan: Plan | None = None,
     ) -> None:
-        """Render `plan`, or else the current plan, and all later plans with another template or settings."""
-        self.renderer = renderer
+        """Render `plan`, or else the current plan, and all later plans with another template or settings.
+
+        Without a `reason`, HAProxy keeps its configuration until the next plan.
+        """
+        self._renderer = renderer
         self._use_plan(self._plan if plan is None else plan)
+        if reason is None:
+            return
         prepared, self._prepared = self._prepared, None
         if prepared is None or prepared[:2] != (renderer, self._plan):
             prepared = renderer, self._plan, _render(renderer, self._plan)

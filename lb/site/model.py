@@ -33,19 +33,13 @@ class Site(Struct, frozen=True):
         return Path(self.settings.config_path if self.mode is SiteMode.IN_PLACE else self.settings.template)
 
     @property
-    def eject_settings(self) -> dict[str, bool | None]:
-        """Each backend's ``eject``, or None for the default. In a user-managed file, the default is False."""
+    def eject_settings(self) -> dict[str, bool]:
+        """Whether failing servers are ejected, by backend."""
         tables = self.settings.backend
-        chosen = {name: table.eject for name, table in tables.items() if table.eject is not None}
-        default = None if self.mode is SiteMode.GENERATED else False
-        return {name: chosen.get(name, default) for name in self.settings.backends}
+        return {name: name in tables and bool(tables[name].eject) for name in self.settings.backends}
 
     def with_current_certificates(self) -> "Site":
         """Return the site with the certificates that `https` has now. Nothing else is read again."""
         if self.https is None or not isinstance(self.renderer, Renderer):
             return self
         return replace(self, renderer=self.renderer.with_https(self.https.current))
-
-    def with_static_entries(self, _plan: PlanConfig) -> PlanConfig:
-        """Return `plan`."""
-        return self.plan

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from gossip.errors import ConfigError, GossipError
 from lb.config import LbConfig
 from lb.haproxy.api.state_file import EMPTY_STATE
-from lb.haproxy.files.config_file import ConfigFile, RejectedError
+from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.render.lint import ring_notes
@@ -100,8 +100,8 @@ def _check_syntax(candidate: Candidate) -> Finding:
     what, validate = "haproxy accepts the generated configuration", partial(_validate, file, site.settings)
     try:
         warnings = validate(content)
-    except RejectedError as error:
-        if site.user_config is None:
+    except GossipError as error:
+        if site.user_config is None or isinstance(error, ValidationTimeoutError):
             return Finding(
                 what, f"cannot use the {'template' if site.settings.template else 'settings'}: {error}"
             )
@@ -111,8 +111,6 @@ def _check_syntax(candidate: Candidate) -> Finding:
         except GossipError as own_error:
             problem = str(own_error).replace(str(file.target), str(site.user_config_path))
         return Finding(what, problem)
-    except GossipError as error:
-        return Finding(what, str(error))
     rings = ring_notes((content, *(other.content for other in site.files.others)))
     return Finding(what, notes=(*(f"haproxy warns: {line}" for line in warnings), *rings))
 
