@@ -87,9 +87,13 @@ class Member:
 
     def start_daemon(self, log: str = "daemon.log") -> None:
         """Start the agent or `gossip-lb`, and wait until it responds."""
+        assert self.try_start_daemon(log), self.log()
+
+    def try_start_daemon(self, log: str = "daemon.log") -> bool:
+        """Start the agent or `gossip-lb`. Return True once it responds, or False once it has exited."""
         self.daemon = self.spawn([*self._daemon_command(), *_words(self.flags)], log)
         eventually(lambda: self.members() or self.daemon.poll() is not None, TIMEOUT, self.log)
-        assert self.daemon.poll() is None, self.log()
+        return self.daemon.poll() is None
 
     def stop_daemon(self, number: signal.Signals = signal.SIGTERM) -> None:
         """Send a signal to the agent or `gossip-lb`, and wait until it has exited."""
@@ -374,12 +378,17 @@ class Site:
         With `config`, HAProxy first starts with that haproxy.cfg, as under systemd. Its admin socket must be
         ``{folder}/a``. Without `config`, `gossip-lb` generates the file and starts HAProxy.
         """
+        balancer = self.new_balancer(flags, program)
+        balancer.start(settings, config)
+        return balancer
+
+    def new_balancer(self, flags: Flags | None = None, program: Sequence[str] = BALANCER) -> Balancer:
+        """Add a load balancer's machine, for a test that writes files before it calls `Balancer.start`."""
         number = len(self.balancers) + 1
         name, flags = f"lb-{number}", {"retry-join": self._seeds(), **(flags or {})}
         balancer = Balancer(name, f"{self.block}.{number}", self.folder / name, program, flags)
         self.balancers.append(balancer)
         self._cleanup.callback(balancer.stop)
-        balancer.start(settings, config)
         return balancer
 
     def add_host(

@@ -59,7 +59,8 @@ class Balanced:
         self.site = site
         self.agent: Agent
         self.balancer: Daemon
-        self.config: LbConfig  # what the next reload reads
+        self.config: LbConfig  # the next reload reads this and `tags`
+        self.tags = DEFAULT_TAGS
         self.haproxy = HAProxy(site.sockets, runtime_timeout=30)
         self._nursery = nursery
         self._peers: dict[str, trio.CancelScope] = {}
@@ -99,8 +100,8 @@ class Balanced:
             await service.run(config, handle_signals=False, task_status=task_status)
 
 
-def settings_of(config: LbConfig) -> Settings:
-    return Settings(agent_config("lb", DEFAULT_TAGS), config)
+def settings_of(config: LbConfig, tags: Mapping[str, str] = DEFAULT_TAGS) -> Settings:
+    return Settings(agent_config("lb", tags), config)
 
 
 def prepare(config: LbConfig) -> None:
@@ -117,7 +118,7 @@ def opened(config: LbConfig) -> AbstractAsyncContextManager[Daemon]:
 @asynccontextmanager
 async def balancing(site: HAProxySite, **more: object) -> AsyncIterator[Balanced]:
     config = lb_config(site, **more)
-    source = SettingsSource(lambda _: settings_of(scene.config))
+    source = SettingsSource(lambda _: settings_of(scene.config, scene.tags))
     async with open_daemon(settings_of(config), source) as daemon:
         try:
             async with trio.open_nursery() as nursery:
