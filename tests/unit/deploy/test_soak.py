@@ -98,3 +98,9 @@ def test_a_busy_healthy_backend_does_not_hide_the_errors_in_another(backend):
         soak.add({"lb": Report(Verdict.YES, counters=counters)})
     assert f"10 of 10 responses in {backend}" in soak.rejection()
     assert (soak.needs_more(), soak.final_rejection()) == (True, soak.rejection())
+
+
+def test_the_waiting_requests_of_one_backend_do_not_count_for_another():
+    soak = Soak()
+    soak.add({"lb": Report(Verdict.YES, counters={"web": Counters(waiting=7), "api": Counters(waiting=2)})})
+    assert {backend: total.waiting for backend, total in soak.totals.items()} == {"web": 7, "api": 2}

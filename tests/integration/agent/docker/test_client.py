@@ -8,6 +8,10 @@ import trio
 
 from gossip.agent.docker import client as limits
 from gossip.agent.docker.client import EngineClient, EngineError
+from gossip.agent.docker.watcher import Watcher
+from tests.integration.agent.harness import running
+from tests.support.real_haproxy import HOST
+from tests.support.waiting import eventually_async
 
 VERSION = b'{"ApiVersion": "1.52", "MinAPIVersion": "1.44"}'
 
@@ -120,3 +124,23 @@ async def test_a_proxy_that_forbids_network_requests_means_no_network_labels(tmp
         assert await engine.network_labels("front") == {}
         with pytest.raises(EngineError, match="rejected GET /networks/front"):
             await engine.network_labels("front")
+
+
+@pytest.mark.trio
+async def test_the_watcher_does_not_fall_back_to_podman_while_docker_restarts(tmp_path):
+    (tmp_path / "podman").mkdir()
+    async with (
+        running("a", HOST) as agent,
+        serving(tmp_path, http(VERSION), b"") as (docker, to_docker),
+        serving(tmp_path / "podman", None) as (podman, to_podman),
+        trio.open_nursery() as nursery,
+    ):
+        watcher = Watcher(agent, (docker.path, podman.path), lambda _: None)
+        nursery.start_soon(watcher.run)
+        await watcher.scanned.wait()
+        assert len(to_docker) == 2
+        first = watcher._client
+        (tmp_path / "docker.sock").unlink()
+        await eventually_async(lambda: watcher._client is not first)
+        assert (watcher._client.path, to_podman) == (docker.path, [])
+        nursery.cancel_scope.cancel()
