@@ -17,7 +17,7 @@ import trio
 from hypothesis import HealthCheck, settings
 
 from tests.support import abilities, profile
-from tests.support.isolation import enter_private_network
+from tests.support.isolation import enter_private_network, keep_one_system_ca
 
 if TYPE_CHECKING:
     from tests.support.agents import Agents
@@ -48,13 +48,14 @@ UNWIND_TIME = 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--isolate", action="store_true", help="give each worker its own network namespace")
+    parser.addoption("--isolate", action="store_true", help="give each worker its own namespaces")
     parser.addoption("--require-programs", action="store_true", help="fail a test whose program is missing")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--isolate"):
         enter_private_network()
+        keep_one_system_ca()
     _restore_signals()
     profile.install()
     for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_", "PYTHONUNBUFFERED"))]:

@@ -6,9 +6,13 @@ import fcntl
 import socket
 import struct
 from contextlib import suppress
+from pathlib import Path
 from random import SystemRandom
 
 CLONE_NEWNET = 0x40000000  # <linux/sched.h>
+CLONE_NEWNS = 0x20000
+MS_REC, MS_SLAVE = 0x4000, 0x80000  # <linux/mount.h>
+SYSTEM_CAS = Path("/etc/ssl/certs")
 SIOCSIFFLAGS, IFF_UP = 0x8914, 0x1  # <linux/sockios.h>, <linux/if.h>
 
 
@@ -17,6 +21,23 @@ def enter_private_network() -> None:
     if ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:
         with socket.socket() as control:
             fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
+
+
+def keep_one_system_ca() -> None:
+    """Show only one system CA to this thread and its future children, if the machine allows that.
+
+    HAProxy parses all system CAs at each start and reload, which takes most of its CPU time in a test. The
+    change is made in a new mount namespace, so other processes do not see it.
+    """
+    libc = ctypes.CDLL(None)
+    kept = next(SYSTEM_CAS.glob("*.pem"), None)
+    if kept is None or libc.unshare(CLONE_NEWNS) != 0:
+        return
+    if libc.mount(None, b"/", None, MS_REC | MS_SLAVE, None) != 0:  # a mount would reach the machine
+        return
+    content = kept.read_bytes()
+    if libc.mount(b"tmpfs", bytes(SYSTEM_CAS), b"tmpfs", 0, b"mode=755") == 0:
+        kept.write_bytes(content)
 
 
 def free_block() -> str:
