@@ -32,6 +32,7 @@ from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause, Subject
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.snapshot import Policy, PolicySnapshot
+from lb.policy.updates import BalancerUpdates, Drain
 from lb.policy.view import Servers
 from lb.probes import MAX_CONNECTS, find_accepting
 
@@ -104,9 +105,7 @@ class Controller:
         self._reconciler = Reconciler(ServerSet(settle), plan_config, self._events.complain)
         self._balancer = balancer
         self._trigger = trigger
-        self._drained: frozenset[Server] = frozenset()  # as last passed to the balancer
-        self._held: HeldServers | None = None
-        self._applied: Plan | None = self._reconciler.plan  # so an empty first plan is not applied
+        self._updates = BalancerUpdates(self._reconciler.plan)  # so an empty first plan is not applied
         self._reason = "start"
         self._settled_in = 0.0
         self._probe_offset = 0
@@ -121,7 +120,7 @@ class Controller:
         If `is_replacing`, that configuration is not gossip-lb's, and it stays until there is a server.
         """
         self._reconciler.start_from(registrations, trio.current_time())
-        self._applied = self._reconciler.plan if is_replacing else None
+        self._updates.plan = self._reconciler.plan if is_replacing else None
 
     @property
     def decisions(self) -> PolicySnapshot:
@@ -149,7 +148,7 @@ class Controller:
     def reconfigure(self, config: PlanConfig) -> None:
         """Use other settings from now on. The caller passes the resulting plan to the balancer."""
         self._reconciler.reconfigure(config)
-        self._applied = self._reconciler.plan
+        self._updates.plan = self._reconciler.plan
         self._trigger.request()
 
     def observe(self, effects: Sequence[Effect], now: float) -> None:
@@ -234,7 +233,7 @@ class Controller:
         """Return the health of each server. With a hold, also have the operator's servers counted."""
         start = trio.current_time()
         healths = await self._balancer.healths()
-        is_first = self._held is None
+        is_first = self._updates.held is None
         if self._reconciler.has_holds or is_first:
             view = await self._balancer.view(newer_than=start)
             servers = {} if view is None else view.servers
@@ -269,18 +268,14 @@ class Controller:
             self.state, self.state_since = str(state), now
 
     async def _pass_on(self) -> None:
-        """Pass the changes to the balancer. Drains go first, because applying a plan can take a while."""
-        plan, draining = self._reconciler.plan, self._reconciler.draining
-        drained = plan.select(draining)
-        if drained != self._drained:
-            await self._balancer.drain(drained)
-            self._drained = drained
-        if (held := self._reconciler.held(trio.current_time())) != self._held:
-            await self._balancer.disable(held)
-            self._held = held
-        if plan != self._applied:
-            await self._balancer.apply(plan.because(self._reason, self._settled_in))
-            self._applied = plan
+        for update in self._updates.due(self._reconciler, trio.current_time()):
+            match update:
+                case Drain():
+                    await self._balancer.drain(update.servers)
+                case HeldServers():
+                    await self._balancer.disable(update)
+                case Plan():
+                    await self._balancer.apply(update.because(self._reason, self._settled_in))
 
 
 def _healthy(plan: Plan, servers: Servers) -> dict[Server, Health]:

@@ -26,11 +26,12 @@ from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
-from lb.policy.plan import MemberFact, PlanConfig, Registration, read_registrations
+from lb.policy.plan import MemberFact, Plan, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.traffic.states import State
+from lb.policy.updates import BalancerUpdates, Drain
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
@@ -50,7 +51,7 @@ if TYPE_CHECKING:
     from gossip.sim.host import Host
     from lb.policy.decision import PlanStep
     from lb.policy.health import HealthByServer
-    from lb.policy.plan import MappedName, Plan, Rejection, Server, ServerKey
+    from lb.policy.plan import MappedName, Rejection, Server
     from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
@@ -109,8 +110,7 @@ class SimulatedBalancer:
         self._wake_at = inf  # in simulation time
         self._leaves: dict[str, Leave] = {}  # by member
         # The plan and the drains that were last sent to HAProxy.
-        self._applied: tuple[Plan | None, frozenset[ServerKey]] = (None, frozenset())
-        self._held: HeldServers | None = None
+        self._updates = BalancerUpdates(None)
         self._responder: SimulatedResponder | None = None
         seed = f"{cluster.seed}/{host.name}"
         schedule = cluster.schedule
@@ -135,7 +135,7 @@ class SimulatedBalancer:
         now = self._local_time(host)
         self.reconciler.start_from(self._configured, now)
         self.reconciler.begin(host.node, now)
-        self._applied, self._held = (None, frozenset()), None
+        self._updates = BalancerUpdates(None)
         monitor = TrafficMonitor(self._cluster, host, self.reconciler, self.haproxy, self._note_ejection)
         self._responder = SimulatedResponder(self._cluster, host, self.reconciler, monitor, self._respond)
         self._routing.interrupt(self._cluster.now)
@@ -238,20 +238,20 @@ class SimulatedBalancer:
             self.clients.update_availability()
 
     def _apply(self, lb: Reconciler, now: float) -> None:
-        """Send the changed plan and drains to HAProxy, as `lb.controller` does."""
-        plan, drained = self._applied
-        if lb.draining.keys() != drained or plan is None:
-            self.haproxy.drain(lb.draining.keys())
-        if (held := lb.held(now)) != self._held or lb.plan != plan:
-            self._disable(held)
-        if lb.plan != plan:
-            self.haproxy.change(lb.plan)
-            self.haproxy.drain(lb.draining.keys())
-        self._applied = (lb.plan, frozenset(lb.draining))
+        for update in self._updates.due(lb, now):
+            match update:
+                case Drain():
+                    self.haproxy.drain({server.key for server in update.servers})
+                case HeldServers():
+                    self.haproxy.disable(update)
+                case Plan():
+                    self.haproxy.change(update)
+                    self._send_states(lb)  # as `lb.haproxy.balancer` does for each plan
 
-    def _disable(self, held: HeldServers) -> None:
-        self._held = held
-        self.haproxy.disable(held)
+    def _send_states(self, lb: Reconciler) -> None:
+        if self._updates.held is not None:
+            self.haproxy.disable(self._updates.held)
+        self.haproxy.drain(lb.draining.keys())
 
     def _on_new_worker(self) -> None:
         """Schedule the drains to be applied again, because a new HAProxy worker starts without any."""
@@ -260,9 +260,7 @@ class SimulatedBalancer:
 
     def _drain_again(self) -> None:
         if self.reconciler is not None and self._host.stall is PauseMode.NONE:
-            self.haproxy.drain(self.reconciler.draining.keys())
-            if self._held is not None:
-                self._disable(self._held)
+            self._send_states(self.reconciler)
 
     # --- the real state of the simulation, for checking invariants
 
