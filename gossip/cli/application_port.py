@@ -20,9 +20,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.cli.service_probe import all_listeners, listeners, probe
+from gossip.cli.service_probe import listeners, probe
 from gossip.drain.targets import Endpoint
 from gossip.run.process_table import may_own_socket
+from gossip.tcp_listeners import all_listeners
 
 OTHER_AGENT_TIME = 3.0
 """Seconds in which the agent of a port's owner starts. That agent polls its port at least once a second."""

@@ -3,17 +3,14 @@
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address
-from pathlib import Path
-from sys import byteorder
+from ipaddress import IPv4Address, IPv6Address
 
 from gossip.cli.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.host_port import host_port
-
-_LISTEN = "0A"
+from gossip.tcp_listeners import all_listeners
 
 
 def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own: bool = False) -> ProbeResult:
@@ -100,24 +97,3 @@ def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
 def listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
     """Return the address and the inode of each socket that listens on `port`."""
     return [(address, inode) for address, at_port, inode in all_listeners() if at_port == port]
-
-
-def all_listeners() -> list[tuple[IPv4Address | IPv6Address, int, str]]:
-    """Return the address, the port and the inode of each TCP listener in this network namespace."""
-    found = []
-    for table in ("tcp", "tcp6"):
-        with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as lines:
-            next(lines, None)
-            for line in lines:
-                fields = line.split()
-                if fields[3] != _LISTEN:
-                    break  # the kernel lists the listeners first, and a busy host has many connections
-                hex_address, _, hex_port = fields[1].partition(":")
-                found.append((_address(hex_address), int(hex_port, 16), fields[9]))
-    return found
-
-
-def _address(hex_address: str) -> IPv4Address | IPv6Address:
-    words = (int(hex_address[start : start + 8], 16) for start in range(0, len(hex_address), 8))
-    address = ip_address(b"".join(word.to_bytes(4, byteorder) for word in words))
-    return getattr(address, "ipv4_mapped", None) or address

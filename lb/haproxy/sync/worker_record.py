@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from gossip.kernel_files import read_file, start_ticks
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.policy.view import ServerName, WorkerIdentity
@@ -105,13 +106,14 @@ def started_after_change(master: int, target: Path) -> bool:
 
     Return False if that is unknown, because the process is in another namespace or is not HAProxy.
     """
+    ticks = start_ticks(master)
+    if ticks is None or read_file(f"/proc/{master}/comm").strip() != PROCESS_NAME:
+        return False
     try:
-        name, _, rest = Path(f"/proc/{master}/stat").read_text("utf-8", "replace").rpartition(")")
-        ticks = int(rest.split()[19])
         changed = target.stat().st_ctime
-    except (OSError, ValueError, IndexError):
+    except OSError:
         return False
     # A tick is 10 ms, and HAProxy does not read its configuration within its first tick.
     since_boot = (ticks + 1) / os.sysconf("SC_CLK_TCK")
     started = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) + since_boot
-    return name.partition("(")[2] == PROCESS_NAME and started > changed
+    return started > changed

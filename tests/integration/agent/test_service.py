@@ -219,13 +219,13 @@ async def test_successful_join_makes_the_agent_ready(caplog):
 @pytest.mark.usefixtures("quick_retries")
 async def test_retry_join_continues_until_another_member_responds(monkeypatch, caplog):
     resolved = []
-    real = joining.resolve_seed
+    real = joining.SeedResolver.resolve
 
-    async def counting_resolve(seeds, default_port):
-        resolved.append(seeds)
-        return await real(seeds, default_port)
+    async def counting_resolve(resolver, seed):
+        resolved.append(seed)
+        return await real(resolver, seed)
 
-    monkeypatch.setattr(joining, "resolve_seed", counting_resolve)
+    monkeypatch.setattr(joining.SeedResolver, "resolve", counting_resolve)
     with socket.socket() as free:
         free.bind(("127.1.30.11", 0))
         port = free.getsockname()[1]

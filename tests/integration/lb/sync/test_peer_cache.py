@@ -53,7 +53,7 @@ def test_file_size_is_limited(tmp_path: Path, length: int, read: tuple[str, ...]
 
 
 def test_invalid_addresses_are_skipped(tmp_path: Path) -> None:
-    bad = ("example.org:1", "10.0.0.1", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:x", "x/10.0.0.1:7")
+    bad = ("example.org:1", "10.0.0.1", "10.0.0.1:0", "10.0.0.1:65536", "10.0.0.1:x", "x y/10.0.0.1:7")
     write_peer_cache(tmp_path / PEER_CACHE_NAME, (*bad, "10.0.0.1:" + "9" * 5000, "10.0.0.1:65535"))
     assert read_peer_cache(tmp_path / PEER_CACHE_NAME) == ("10.0.0.1:65535",)
 
@@ -81,7 +81,7 @@ def test_alive_members_are_cached_longest_alive_first() -> None:
         member("gone", 3, MemberStatus.FAILED),
         member("early", 4, since=1.0),
     ]
-    assert addresses_of(members, "me") == ("10.0.0.4:7946", "10.0.0.2:7946")
+    assert addresses_of(members, "me") == ("early/10.0.0.4:7946", "late/10.0.0.2:7946")
     many = [member(f"n{i}", i % 250) for i in range(MAX_CACHED_PEERS + 1)]
     assert len(addresses_of(many, "me")) == MAX_CACHED_PEERS
 
@@ -94,3 +94,10 @@ def test_seeds_are_cached_members_and_server_hosts_deduplicated_and_limited() ->
     old = claims("10.0.0.1", "fd00::1", "10.0.0.1")
     assert seeds(("10.0.0.9:7946",), old) == ("10.0.0.9:7946", "10.0.0.1", "[fd00::1]")
     assert len(seeds((), claims(*(f"10.0.1.{i}" for i in range(MAX_SEEDS + 1))))) == MAX_SEEDS
+
+
+def test_server_hosts_have_member_names_if_the_cache_has_names(tmp_path: Path) -> None:
+    path = tmp_path / PEER_CACHE_NAME
+    write_peer_cache(path, addresses_of([member("odd, name", 8), member("web", 9)], "me"))
+    expected = ("10.0.0.8:7946", "web/10.0.0.9:7946", "w0/[fd00::1]")
+    assert seeds(read_peer_cache(path), claims("fd00::1")) == expected

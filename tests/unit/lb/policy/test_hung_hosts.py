@@ -35,7 +35,11 @@ class Site(Balancer):
         for _ in range(round(seconds / POLL_INTERVAL)):
             self.rig.now += POLL_INTERVAL
             probes = self.judge.observe(
-                self.views, self.decisions.snapshot, {"web": self.rules}, self.membership, self.now
+                self.views,
+                self.decisions.snapshot,
+                dict.fromkeys(("web", "api"), self.rules),
+                self.membership,
+                self.now,
             )
             self.member_probes += len(probes.members)
             self.server_probes += len(probes.servers)
@@ -120,3 +124,11 @@ def test_polls_are_fast_while_there_are_requests_or_a_suspect_is_in_rotation(a, 
     site = Site(a=a, suspects=suspects, unresponsive=set())
     site.run(1)
     assert site.judge.needs_fast_polls(site.membership) is is_fast
+
+
+def test_a_working_server_of_another_backend_is_no_substitute():
+    site = Site(b=STALLED)
+    site.retag("b", {"svc.web": "80", "svc.api": "81"})
+    site.wait(10.0)
+    site.views[ServerName("api", "b")] = UP
+    assert site.run(20) == []
