@@ -50,6 +50,7 @@ class Steps:
         self.balancers = balancers
         self.targets: tuple[Target, ...] = ()
         self.confirmed_by: tuple[str, ...] = ()
+        self._still_busy: set[str] = set()  # the load balancers whose requests have outlasted the drain
         # Raises `RolloutError` if the command is no longer wanted. It is called until the drain is confirmed.
         self.require_wanted: Callable[[ClusterView], None] = own.require_hold
         self.check_headers: dict[Target, dict[str, str]] = {}
@@ -211,10 +212,19 @@ class Steps:
                 return None
         timeout = self.options.drain_timeout
         self._require_drained(poll, timeout)
-        for name, report in poll.having(Verdict.BUSY).items():
-            self.warn(f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer")
+        self._give_up_on_requests(poll)
         await self._wait_for_scripts(script_balancers(view))
         return replace(hold.in_phase(Phase.RUNNING), keeps_serving=bool(poll.having(Verdict.ONLY)))
+
+    def _give_up_on_requests(self, poll: Poll) -> None:
+        """Warn about the requests that have outlasted the drain timeout."""
+        timeout = self.options.drain_timeout
+        for name, report in poll.having(Verdict.BUSY).items():
+            if name not in self._still_busy:
+                self.warn(
+                    f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer"
+                )
+                self._still_busy.add(name)
 
     def _blocks_others(self, hold: Hold, poll: Poll) -> bool:
         """Return whether other hosts wait for this host, whose server cannot be spared."""
@@ -230,22 +240,31 @@ class Steps:
         await self.host.sleep(MIN_YIELD + (MAX_YIELD - MIN_YIELD) * self.host.random())
 
     async def confirm_running(self, hold: Hold) -> None:
-        """Wait until the load balancers know that the targets may not even serve as last servers."""
+        """Wait until the load balancers know that the targets may not even serve as last servers.
+
+        A target may have served as a last server since its drain. Those requests are waited for too.
+        """
         poll = self.poll(Question.DRAIN, hold.targets)
         poll.reports = {
             name: Report(Verdict.NOT_MINE)
             for name, version in self.balancers.versions.items()
             if version < HOLD_VERSION or not self.own.has_tag
         }
-        tolerated = (Verdict.BUSY, Verdict.NEEDED) if hold.keeps_serving else (Verdict.BUSY,)
+        tolerated = (Verdict.BUSY, Verdict.NEEDED) if hold.keeps_serving else ()
         deadline = self.host.now() + max(self.options.drain_timeout, ABSENT_AFTER)
-        while poll.pending.keys() - poll.having(*tolerated).keys():
-            if self.host.now() >= deadline:
+        while waiting := poll.pending.keys() - poll.having(*tolerated).keys() - self._given_up(poll):
+            if self.host.now() < deadline:
+                await self.ask_to_start(poll)
+            elif waiting <= poll.having(Verdict.BUSY).keys():
+                self._give_up_on_requests(poll)
+            else:
                 raise RolloutError(
                     Result.NOT_STARTED, f"the drain was not confirmed ({reasons(poll.pending)})"
                 )
-            await self.ask_to_start(poll)
         self._require_present(poll, Result.NOT_STARTED)
+
+    def _given_up(self, poll: Poll) -> set[str]:
+        return self._still_busy.intersection(poll.having(Verdict.BUSY))
 
     def _require_drained(self, poll: Poll, timeout: float) -> None:
         busy = poll.having(Verdict.BUSY)

@@ -139,6 +139,19 @@ def test_long_requests_and_an_only_server_are_warnings(host, report, warning):
     assert (host.time > 60) is (report.verdict is Verdict.BUSY)
 
 
+@pytest.mark.parametrize(("busy_until", "warnings"), [(5, 0), (600, 1)])
+def test_the_command_waits_for_requests_that_arrived_after_the_drain(host, busy_until, warnings):
+    def report(_):
+        is_busy = "running" in host.events and host.time < busy_until
+        return Report(Verdict.BUSY, requests=1) if is_busy else YES
+
+    host.reports[DRAIN], started_at = report, []
+    host.on_command = lambda: started_at.append(host.time)
+    outcome = host.run()
+    assert (outcome.exit_code, len(outcome.warnings)) == (0, warnings)
+    assert started_at[0] >= min(busy_until, 60)
+
+
 def test_a_waiting_deploy_claims_again_as_soon_as_the_deploy_ahead_has_ended(host):
     host.add_host("web-2", hold("running"))
     host.reports[TURN] = lambda _: QUEUED if host.time < 1 else replace(YES, warning="web-3 is out")
