@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES, CliRunner
 from tests.support.site import STATIC, TIMEOUT, Site
-from tests.support.waiting import Retry, eventually
+from tests.support.waiting import eventually
 
 
 @pytest.mark.haproxy
@@ -66,11 +66,9 @@ def test_commands_report_what_haproxy_does_at_each_balancer(tmp_path, capsys):
             return " ".join(first.run_command(*words, code=code).split())
 
         lb_2.ask_haproxy("set weight web/web-2 0")
-        for attempt in Retry():  # the load balancer trusts a new server's health only after a check interval
-            with attempt:
-                assert run_command("drain", "web-1").startswith(
-                    "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
-                )
+        assert run_command("drain", "web-1").startswith(
+            "web-1 gets no new requests at lb-1 web-1 still gets requests at lb-2: its backend"
+        )
         assert (first.in_haproxy()["web-1"], second.in_haproxy()["web-1"]) == ("DRAIN", "UP")
         run_command("drain", "web-2")
         assert second.in_haproxy()["web-1"] == "UP", "web-2 cannot be the last server there"

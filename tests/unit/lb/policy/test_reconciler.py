@@ -193,7 +193,7 @@ def test_operator_drained_and_unresponsive_servers_are_drained():
     lb.handle_timeout({}, 5.0)
     assert lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
     assert not lb.exclude(Cause.OPERATOR_DRAIN, [("web-1", 6)])
-    assert lb.handle_timeout(said, 8.0).decision.draining == lb.draining == {WEB_1: Cause.OPERATOR_DRAIN}
+    assert lb.handle_timeout(said, 6.0).decision.draining == lb.draining == {WEB_1: Cause.OPERATOR_DRAIN}
     lb.exclude(Cause.OPERATOR_DRAIN, [])
     lb.exclude(Cause.UNRESPONSIVE, [(WEB_1, None)])
     assert not lb.held(8.0).unresponsive
