@@ -39,7 +39,7 @@ def test_agent_joins_when_the_port_opens_and_leaves_before_the_application_is_si
     parent.wait_for("got SIGWINCH")
     assert not is_running(agent)
     assert "did not leave in time" not in parent.errors
-    assert seed.statuses()["app"] == "left"
+    eventually(lambda: seed.statuses()["app"] == "left", what="the seed has seen the leave")
     parent.signal(signal.SIGHUP)
     parent.wait_for("got SIGHUP")
     assert parent.signals == ["SIGUSR2", "SIGWINCH", "SIGHUP"]
