@@ -10,6 +10,7 @@ the number of edits of the soak variant.
 """
 
 import http.client
+import math
 import os
 import signal
 import socket
@@ -20,9 +21,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, Phase, assume, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, precondition, rule, run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
 from tests.support.agents import OURS
 from tests.support.certificates import issue
@@ -134,11 +135,13 @@ class Operator(RuleBasedStateMachine):
         self.written = self.served = Settings(mode)  # in lb.toml, and by HAProxy
         self.running: Settings | None = self.written  # by gossip-lb
         self.mark = 0
-        with ExitStack() as stack:
-            self._start(stack.enter_context(Site(Path(stack.enter_context(TemporaryDirectory())))), stack)
-            self._cleanup = stack.pop_all()
+        self._cleanup = ExitStack()
 
-    def _start(self, site: Site, stack: ExitStack) -> None:
+    @initialize(is_random=st.booleans())
+    def start(self, is_random: bool) -> None:
+        assume(is_random)  # Hypothesis begins with an example that repeats one empty edit
+        stack = self._cleanup
+        site = stack.enter_context(Site(Path(stack.enter_context(TemporaryDirectory()))))
         self.balancer = balancer = site.new_balancer(
             dict.fromkeys(("listen", "stats-bind", "health-check", "http"))
         )
@@ -165,6 +168,7 @@ class Operator(RuleBasedStateMachine):
     def _edit(self, edit: dict[str, object]) -> None:
         """Write the edited settings, and assert what `check` says about them."""
         Operator.edits += 1
+        print(self.served, edit, flush=True)  # DEBUG
         mode = edit.get("mode") or self.served.mode
         if (self.served.mode, mode) == (GENERATED, IN_PLACE):
             mode = PLAIN_TEMPLATE  # there is no file of the operator to manage in place yet
@@ -282,7 +286,7 @@ def run(mode: str, examples: int, steps: int) -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("mode", MODES)
 def test_check_reload_restart_and_reboot_agree(mode: str) -> None:
-    run(mode, examples=2, steps=5)
+    run(mode, examples=1, steps=10)
 
 
 @pytest.mark.soak
@@ -291,5 +295,5 @@ def test_check_reload_restart_and_reboot_agree(mode: str) -> None:
 def test_check_reload_restart_and_reboot_agree_after_many_edits(mode: str) -> None:
     Operator.edits, steps = 0, 25
     per_mode = int(os.environ.get("SETTINGS_EDITS", "500")) / len(MODES)
-    run(mode, examples=int(per_mode // steps) + 1, steps=steps)
+    run(mode, examples=math.ceil(per_mode / steps), steps=steps + 1)
     print(f"{Operator.edits} edits")  # noqa: T201
