@@ -168,7 +168,6 @@ class Operator(RuleBasedStateMachine):
     def _edit(self, edit: dict[str, object]) -> None:
         """Write the edited settings, and assert what `check` says about them."""
         Operator.edits += 1
-        print(self.served, edit, flush=True)  # DEBUG
         mode = edit.get("mode") or self.served.mode
         if (self.served.mode, mode) == (GENERATED, IN_PLACE):
             mode = PLAIN_TEMPLATE  # there is no file of the operator to manage in place yet
