@@ -139,7 +139,7 @@ def explained_lb_config(
     environ: Mapping[str, str] | None = None,
 ) -> Merged[LbConfig]:
     """Return the same settings as `load_lb_config`, together with the source of each value."""
-    merged = _with_implied_backends(_merged(overrides, config_file, environ))
+    merged = _with_implied_backends(merge(LbConfig, _sources(overrides, config_file, environ)))
     _check(merged.config)
     return merged
 
@@ -157,7 +157,7 @@ def load_haproxy_access(
     Raises:
         ConfigError: as for `load_lb_config`.
     """
-    config = _merged(overrides, config_file, environ).config
+    config = merge(LbConfig, _sources(overrides, config_file, environ)).config
     _check_haproxy_access(config)
     return config
 
@@ -240,12 +240,6 @@ def _sources(
     files = [] if path is None else [_read_file(path)[1]]
     environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX)
     return [unit, *files, environment, flag_source(LbConfig, overrides)]
-
-
-def _merged(
-    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None
-) -> Merged[LbConfig]:
-    return merge(LbConfig, _sources(overrides, config_file, environ))
 
 
 def _with_implied_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:

@@ -1,8 +1,11 @@
 """Finds out whether an agent could open its sockets and files, without starting one."""
 
+import os
 from collections.abc import Container
 from contextlib import closing
 from pathlib import Path
+
+import trio
 
 from gossip.agent.config.endpoint import HTTP_PORT, Endpoint, parse_listener
 from gossip.agent.config.settings import AgentConfig
@@ -15,7 +18,9 @@ from gossip.agent.node.interfaces import (
 )
 from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import open_transport
-from gossip.errors import ConfigError, StartError
+from gossip.errors import ConfigError, GossipError, StartError
+from gossip.settings.locations import SETTINGS_DIR
+from gossip.settings.merge import Merged
 
 
 def listeners_of(config: AgentConfig) -> dict[str, Endpoint]:
@@ -25,14 +30,23 @@ def listeners_of(config: AgentConfig) -> dict[str, Endpoint]:
     return {key: endpoint for key, endpoint in found.items() if isinstance(endpoint, Endpoint)}
 
 
-async def try_start(config: AgentConfig, skipped_ports: Container[int]) -> None:
-    """Bind each of the agent's addresses briefly, and look for the directories of its files.
+def why_agent_cannot_start(merged: Merged[AgentConfig], own_ports: Container[int] | None) -> str:
+    """Bind each of the agent's addresses briefly, and look for its directories. Return the error, or "".
 
-    Of an address with one of the `skipped_ports`, only the host is tried.
-
-    Raises:
-        ConfigError, StartError: the agent would not start.
+    `own_ports` are the ports of the agent that is running now, or None if no agent is running.
     """
+    config, origins = merged
+    if own_ports is None and SETTINGS_DIR not in os.environ:
+        # Outside the service, the flags of the real start may replace the default ports.
+        own_ports = [each.port for key, each in listeners_of(config).items() if key not in origins]
+    try:
+        trio.run(_try_start, config, own_ports or ())
+    except GossipError as error:
+        return str(error)
+    return ""
+
+
+async def _try_start(config: AgentConfig, skipped_ports: Container[int]) -> None:
     for key, endpoint in listeners_of(config).items():
         port = 0 if endpoint.port in skipped_ports else endpoint.port
         if key == "bind":

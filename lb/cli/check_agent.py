@@ -1,17 +1,15 @@
 """The part of ``gossip-lb check`` that concerns the embedded agent, and a load balancer that is running."""
 
 import os
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-import trio
-
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.dry_start import listeners_of, try_start
+from gossip.agent.dry_start import why_agent_cannot_start
 from gossip.errors import GossipError
 from gossip.host_port import MAX_PORT
-from gossip.settings.locations import SETTINGS_DIR, why_directory_is_unreadable
+from gossip.settings.locations import why_directory_is_unreadable
 from gossip.settings.merge import Merged
 from lb.cli.api_client import request_balancer
 from lb.config import LbConfig
@@ -28,16 +26,8 @@ def check_agent(
     preview = None
     with suppress(GossipError):  # the running gossip-lb may be starting, or too old
         preview = is_running and request_balancer({"config_path": config.config_path}, None, RELOAD_PATH)
-    skipped: Container[int] = ()
-    if is_running:
-        skipped = preview["agent_ports"] if preview else range(MAX_PORT + 1)
-    elif SETTINGS_DIR not in os.environ:  # outside the service, flags of `run` may replace the defaults
-        skipped = [each.port for key, each in listeners_of(agent.config).items() if key not in agent.origins]
-    problem = ""
-    try:
-        trio.run(try_start, agent.config, skipped)
-    except GossipError as error:
-        problem = str(error)
+    own_ports = preview["agent_ports"] if preview else range(MAX_PORT + 1)
+    problem = why_agent_cannot_start(agent, own_ports if is_running else None)
     yield Finding("the agent can listen on its addresses", problem)
     if not preview:
         return

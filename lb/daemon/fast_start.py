@@ -13,7 +13,7 @@ used only after the run has failed, so that invalid settings do not keep the sit
 import logging
 import os
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
@@ -29,7 +29,7 @@ from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.process.discovery import ProcessRecord
-from lb.haproxy.process.supervisor import Supervisor
+from lb.haproxy.process.supervisor import DEFAULT_STOP_TIMEOUT, Supervisor
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.locations import ENVIRONMENT_PREFIX, find_settings_file, load_location
 from lb.state_files.directory import Directory, SwapError
@@ -48,6 +48,13 @@ class Start(Struct, frozen=True):
     master_socket: str
     state_file: str
     record: str
+
+    def supervisor(
+        self, haproxy: HAProxy, stop_timeout: float, *callbacks: Callable[[], object]
+    ) -> Supervisor:
+        """Return a supervisor that starts HAProxy in this way. `callbacks` are `prepare` and `on_exit`."""
+        record = ProcessRecord(Path(self.record))
+        return Supervisor(self.command, Path(self.config), haproxy.master, record, stop_timeout, *callbacks)
 
 
 def digest_settings(flags: Mapping[str, object], config_file: Path | None) -> str:
@@ -126,8 +133,7 @@ def _start(start: Start, target: Path, *, may_need_fallback: bool = False) -> bo
                     file.write_sibling(target.name, file.read_good() or b"")
                 fallback.install_fallback()
 
-    record = ProcessRecord(Path(start.record))
-    supervisor = Supervisor(start.command, Path(start.config), haproxy.master, record, prepare=prepare)
+    supervisor = start.supervisor(haproxy, DEFAULT_STOP_TIMEOUT, prepare)
 
     async def begin() -> bool:
         async with trio.open_nursery() as nursery:

@@ -32,27 +32,9 @@ async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
     return stopped
 
 
-def make_supervisor(
-    config: LbConfig,
-    haproxy: HAProxy,
-    prepare: Callable[[], object] | None = None,
-    on_exit: Callable[[], object] = lambda: None,
-) -> Supervisor:
-    """Return a supervisor for the HAProxy that `config` describes.
-
-    It has not searched for that process yet.
-    """
-    start = start_of(config)
-    record = ProcessRecord(Path(start.record))
-    return Supervisor(
-        start.command,
-        Path(start.config),
-        haproxy.master,
-        record,
-        config.stop_timeout,
-        prepare or haproxy.reset_state_file,
-        on_exit,
-    )
+def make_supervisor(config: LbConfig, haproxy: HAProxy, *callbacks: Callable[[], object]) -> Supervisor:
+    """Return a supervisor for the HAProxy that `config` describes. See `Start.supervisor` for `callbacks`."""
+    return start_of(config).supervisor(haproxy, config.stop_timeout, *callbacks)
 
 
 def start_of(config: LbConfig, settings: str = "") -> Start:

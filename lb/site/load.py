@@ -45,13 +45,8 @@ def load_site(
 ) -> Site:
     """Return the site for `settings` and the haproxy.cfg that was `found` on disk.
 
-    Args:
-        settings: the load balancer's settings.
-        found: haproxy.cfg and the last known good file.
-        agent: the settings of the embedded agent, whose listeners must not become servers.
-        previous: the site that is in effect, if any.
-        carried: as for `LbConfig.render_for_host`.
-        scratch: a directory for the copies of certificates, instead of the directory of haproxy.cfg.
+    The listeners of the embedded `agent` never become servers. `previous` is the site that is in effect.
+    `carried` is as for `LbConfig.render_for_host`. With `scratch`, certificates are copied to that directory.
 
     Raises:
         ConfigError: a file cannot be read or used, or the operator's own lines would be lost.

@@ -13,6 +13,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from gossip.errors import ConfigError, GossipError
+from gossip.escape import one_line
 from lb.config import LbConfig
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
@@ -23,8 +24,10 @@ from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.template_check import check_template
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import Plan, make_plan
+from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
 from lb.site.model import Site
+from lb.status.certificates import uncovered_hosts
 
 
 class Check(Enum):
@@ -34,6 +37,7 @@ class Check(Enum):
     PORTS = auto()
     SOCKET_DIRECTORIES = auto()
     PERMISSIONS = auto()
+    CERTIFICATES = auto()
 
 
 STOP_A_START = (Check.SOCKET_DIRECTORIES,)
@@ -86,6 +90,8 @@ def verify(candidate: Candidate, checks: Collection[Check]) -> Iterator[Finding]
         yield from _check_socket_directories(site)
     if Check.PERMISSIONS in checks:
         yield from _check_permissions(site.settings)
+    if Check.CERTIFICATES in checks and site.https is not None:
+        yield from check_certificates(site.settings, site.https)
 
 
 def require(candidate: Candidate, checks: Collection[Check]) -> None:
@@ -136,6 +142,28 @@ def _check_permissions(settings: LbConfig) -> Iterator[Finding]:
         elif not os.access(directory, os.W_OK | os.X_OK):
             problem = "permission denied (this user must be allowed to write there)"
         yield Finding(f"sockets and state can be created in {directory}", problem)
+
+
+def check_certificates(config: LbConfig, files: HttpsFiles) -> Iterator[Finding]:
+    """Report each file, the routed hosts without a certificate, and the ACME account."""
+    found, directory = files.certificates, config.https.certificates
+    notes = (
+        *(one_line(f"{each.source}: {', '.join(each.names)}") for each in found.certificates),
+        *(one_line(f"not used: {file}: {reason}") for file, reason in found.unused),
+    )
+    if found.certificates:
+        yield Finding(f"certificates are served from {directory}", notes=notes)
+    else:
+        what = f"{directory} has no certificate yet, so only HTTP is served"
+        yield Finding(what, notes=notes, is_warning=True)
+    for problem in (*found.problems, *filter(None, [files.account_warning])):
+        yield Finding(one_line(problem), is_warning=True)
+    if found.certificates and (missing := uncovered_hosts(found, config.routes)):
+        yield Finding(f"no certificate covers {', '.join(missing)}", is_warning=True)
+    if thumbprint := files.current.thumbprint:
+        yield Finding(f"ACME challenges are answered for the account with the thumbprint {thumbprint}")
+    else:
+        yield Finding("no ACME account was found, so ACME challenges go to the backends")
 
 
 def carried_lines_validator(file: ConfigFile, settings: LbConfig) -> Callable[[Carried], str]:

@@ -15,11 +15,11 @@ from lb.certificates import copies, layouts
 from lb.certificates import store as store_module
 from lb.certificates.acme import acme_thumbprint
 from lb.certificates.store import PROBLEM_DELAY, RESCAN_INTERVAL, CertificateSet, CertificateStore
-from lb.cli.check_site import check_certificates
 from lb.config import LbConfig
 from lb.haproxy.render.https import HttpsSettings
 from lb.site import https_files
 from lb.site.https_files import HttpsFiles
+from lb.site.verify import check_certificates
 from tests.support.certificates import DAY, ROOT_CA, issue, write_like_certbot
 
 HOST = "shop.example.com"
