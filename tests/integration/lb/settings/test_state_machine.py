@@ -140,6 +140,7 @@ class Operator(RuleBasedStateMachine):
         super().__init__()
         self.written = self.served = Settings(mode)  # in lb.toml, and by HAProxy
         self.running: Settings | None = self.written  # by gossip-lb
+        self.has_drains = True  # haproxy.cfg has none, so after a reboot they need gossip-lb
         self.mark = 0
         self._cleanup = ExitStack()
 
@@ -226,6 +227,7 @@ class Operator(RuleBasedStateMachine):
         fault = self.written.effective_fault
         assert has_started == (fault in ("", *REJECTED_BY_HAPROXY) and not self._would_lose_own_lines)
         self.running = self.written if has_started else None
+        self.has_drains = has_started or (self.has_drains and not is_reboot)
         if self._can_start:
             self.served = self.written
         if has_started:
@@ -247,7 +249,10 @@ class Operator(RuleBasedStateMachine):
                 context = f"{served}: {self.balancer.log()[-3000:]}"
                 for name, expected in served.responses().items():
                     # Several requests would reach the drained host and the host that is being deployed.
-                    assert {self._get(name)[0] for _ in range(4)} == {expected}, context
+                    responses = {self._get(name)[0] for _ in range(4)}
+                    if not self.has_drains:
+                        responses -= {str(expected).replace("-1", "-2")} - {str(expected)}
+                    assert responses == {expected}, context
                 assert self._has_https() == (served.mode == GENERATED and served.https), context
                 if served.mode != GENERATED:
                     assert self._get("www.test")[1] == str(self.mark), context
