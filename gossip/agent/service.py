@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -37,14 +38,16 @@ from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_machine_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
-from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader
+from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader, accept_alone
 from gossip.agent.tasks.signals import receive_signals, surviving_early_reloads
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
 from gossip.escape import one_line
-from gossip.ipc.reload_bodies import ReloadResult
 from gossip.journald import format_fatal_error
 from gossip.settings.locations import CONFIG_FILE, check_not_removed, default_file, named_file
+
+if TYPE_CHECKING:
+    from gossip.ipc.reload_bodies import ReloadResult
 
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
@@ -113,12 +116,12 @@ def _reload_with(
         fresh = load()
         warnings = tuple(config_warnings(overrides, fresh))
 
-        async def apply(accept: Accept) -> ReloadResult:
+        async def apply(accept: Accept) -> "ReloadResult":
             nonlocal settings_file
-            accept()
+            result = await accept_alone(accept)
             settings_file = fresh_file
             handler.setLevel(LEVELS[fresh.log_level])
-            return ReloadResult(warnings=warnings)
+            return result._replace(warnings=warnings)
 
         return LoadedSettings(fresh, apply)
 

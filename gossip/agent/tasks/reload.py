@@ -5,6 +5,8 @@ restart. A rejected reload changes nothing. Files are read in a thread, so that 
 gossip nor delays SIGTERM.
 """
 
+from __future__ import annotations
+
 import logging
 import os
 from base64 import b64encode
@@ -22,16 +24,16 @@ from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
 from gossip.drain.protocol import out_name
 from gossip.drain.releases import deploy_tags
 from gossip.errors import GossipError
-from gossip.ipc.reload_bodies import ReloadResult
 from gossip.settings.setting import live_settings
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
+    from gossip.ipc.reload_bodies import ReloadResult
 
 RELOADED = live_settings(AgentConfig)
 """The settings that a reload applies; a change of any other needs a restart."""
 STATS_SECTION = "reload"
-_INTERRUPTED = ReloadResult(rejected="the reload ended with an internal error: see the log")
+_INTERRUPTED = "the reload ended with an internal error: see the log"
 
 log = logging.getLogger("gossip.agent")
 
@@ -60,13 +62,13 @@ class _Request:
 
     made: trio.Event = field(default_factory=trio.Event)
     finished: trio.Event = field(default_factory=trio.Event)
-    result: ReloadResult = _INTERRUPTED
+    result: ReloadResult = field(init=False)
 
 
 class Reloader:
     """Reloads an agent's configuration on request by calling `load`. Keep `run` running."""
 
-    def __init__(self, agent: "Agent", load: Load) -> None:
+    def __init__(self, agent: Agent, load: Load) -> None:
         self.rejection = ""
         self._agent = agent
         self._load = load
@@ -89,7 +91,10 @@ class Reloader:
         """Reload on request, until cancelled."""
         while True:
             await self._next.made.wait()
+            from gossip.ipc.reload_bodies import ReloadResult  # many agents are never reloaded
+
             request, self._next = self._next, _Request()
+            request.result = ReloadResult(rejected=_INTERRUPTED)
             try:
                 request.result = await self._reload()
             except GossipError as error:
@@ -112,11 +117,8 @@ class Reloader:
         loaded = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True, limiter=self._thread)
         fresh = loaded.config if isinstance(loaded, LoadedSettings) else loaded
         applied = [key for key in changed_keys(self._agent.config, fresh) if key in RELOADED]
-        rest = ReloadResult()
-        if isinstance(loaded, LoadedSettings):
-            rest = await loaded.apply(partial(self._accept, fresh))
-        else:
-            self._accept(fresh)
+        apply = loaded.apply if isinstance(loaded, LoadedSettings) else accept_alone
+        rest = await apply(partial(self._accept, fresh))
         log.info("configuration reloaded", extra={"changed": ",".join(applied), "log_level": fresh.log_level})
         if needs_restart := await self.restart_keys(fresh):
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
@@ -154,6 +156,14 @@ class Reloader:
         """Return whether `key` is the primary key, as it is after ``gossip keys`` updates the file."""
         ring = self._agent.driver.envelope.keyring
         return ring is not None and key == b64encode(ring.keys[0]).decode()
+
+
+async def accept_alone(accept: Accept) -> ReloadResult:
+    """Apply the settings of a program that has only those of the agent."""
+    from gossip.ipc.reload_bodies import ReloadResult
+
+    accept()
+    return ReloadResult()
 
 
 def _current_name(tag: str, present: Container[str]) -> str:

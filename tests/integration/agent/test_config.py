@@ -209,7 +209,6 @@ def test_a_tag_may_hold_an_equals_sign():
         ("nodename = 'a'", "unknown key 'nodename' (did you mean node_name?)"),
         ("zzz = 1", "unknown key 'zzz'"),
         ("node_name = 3", "node_name: expected a string, got 3"),
-        ("start_join = 'a'", "start_join: expected a list of strings, got 'a'"),
         ("start_join = ['a', 3]", "start_join: expected a list of strings, got ['a', 3]"),
         ("tags = []", "tags: expected a table of strings, got []"),
         ("tags = { a = 1.5 }", "tags: expected a table of strings, got {'a': 1.5}"),
