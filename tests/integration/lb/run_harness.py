@@ -20,7 +20,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.config_file import ConfigFile
 from tests.support import profile
-from tests.support.real_haproxy import HOST, HAProxySite
+from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
 
@@ -47,7 +47,7 @@ def lb_config(site: HAProxySite, **more: object) -> LbConfig:
         "min_reload_interval": 0.1,
         "validate_timeout": 60,
         "reload_timeout": 60,
-        "runtime_timeout": 30,
+        "runtime_timeout": COMMAND_TIMEOUT,
     }
     return load_lb_config(flags | more, None, {})
 
@@ -61,7 +61,7 @@ class Balanced:
         self.balancer: Daemon
         self.config: LbConfig  # the next reload reads this and `tags`
         self.tags = DEFAULT_TAGS
-        self.haproxy = HAProxy(site.sockets, runtime_timeout=30)
+        self.haproxy = HAProxy(site.sockets, runtime_timeout=COMMAND_TIMEOUT)
         self._nursery = nursery
         self._peers: dict[str, trio.CancelScope] = {}
 

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HAProxySite, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import Retry, eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -77,7 +77,9 @@ async def test_haproxy_starts_on_a_full_disk_and_gets_servers_once_there_is_room
         full.unlink()
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        assert "200 OK" in await get(small)
+        async for attempt in Retry():
+            with attempt:
+                assert "200 OK" in await get(small)
 
 
 @pytest.mark.trio
@@ -88,4 +90,6 @@ async def test_directories_in_place_of_state_files_do_not_block_servers(site: HA
     async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        assert "200 OK" in await get(site)
+        async for attempt in Retry():
+            with attempt:
+                assert "200 OK" in await get(site)

@@ -13,6 +13,7 @@ from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.waiting import Retry
 
 pytestmark = pytest.mark.haproxy
 
@@ -31,7 +32,9 @@ async def test_lines_from_a_plain_template_are_kept(site: HAProxySite) -> None:
         async with balancing(site, **FLAGS) as scene:
             await scene.join_server("a", ports["a"])
             await scene.runs("a")
-            assert "200 OK" in await get(site)
+            async for attempt in Retry():
+                with attempt:
+                    assert "200 OK" in await get(site)
             assert remove_managed_blocks(site.config.read_bytes()) == text
     with pytest.raises(ConfigError, match="start with that --template again"):
         prepare(lb_config(site))

@@ -73,6 +73,7 @@ async def test_hostile_members_never_reach_the_file_and_are_logged_once(
         await scene.join("x#listen evil", role="backend", port="2")
         await scene.join("good", role="backend", port="3\n bind *:1")
         await eventually_async(lambda: len(scene.servers()) == 2)
+        await eventually_async(lambda: "member ignored" in caplog.messages)
         text = site.config.read_text()
         await scene.haproxy.processes()
     assert "evil" not in text.replace("x-listen-evil-", "")

@@ -17,7 +17,7 @@ from tests.integration.lb.run_harness import balancing, lb_config, prepare
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.certificates import issue
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import Retry, eventually_async
 
 pytestmark = pytest.mark.haproxy
 
@@ -141,6 +141,9 @@ async def test_a_member_that_names_no_backend_moves_without_a_failed_request(sit
     async with web_servers("a") as ports, balancing(site, routes={"*": "old"}) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
+        async for attempt in Retry():
+            with attempt:
+                assert "200 OK" in await get(site)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(load)
             result = await scene.reload()
