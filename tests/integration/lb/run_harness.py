@@ -1,7 +1,7 @@
 """Helpers that test_run.py shares with other test modules."""
 
 from collections.abc import AsyncIterator, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress
 from functools import partial
 
 import trio
@@ -16,6 +16,7 @@ from lb.daemon.daemon import Daemon, open_daemon
 from lb.daemon.reloads import SettingsSource
 from lb.daemon.startup import open_site
 from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.config_file import ConfigFile
@@ -91,7 +92,15 @@ class Balanced:
         await eventually_async(lambda: self.servers() == sorted(names))
 
         async def is_running() -> bool:
-            return await self.haproxy.describe_mismatch(parse_config(self.site.config.read_bytes())) == ""
+            config = parse_config(self.site.config.read_bytes())
+            if not await self.haproxy.describe_mismatch(config):
+                return True
+            # The worker keeps the servers of failed members for a while, in maintenance.
+            kept = self.balancer._core.target.admin_states.kept
+            with suppress(HAProxyError):
+                has_digest = await self.haproxy.runtime.digest(config.digest_variable) == config.digest
+                return has_digest and not await self.haproxy.describe_server_mismatch(config, None, kept)
+            return False
 
         await eventually_async(is_running)
 
