@@ -5,7 +5,7 @@ import pytest
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
 from lb.policy.rotation import Cause
-from lb.policy.rules import FIRST_CHECK_TIME, STALE_CHECK_TIME
+from lb.policy.rules import FIRST_CHECK_TIME, NEW_SERVER_TIME, STALE_CHECK_TIME
 from lb.policy.server_set import NAME_CONFLICT_MEMORY, POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, registration
@@ -521,9 +521,9 @@ def test_a_server_that_was_removed_and_is_back_counts_once_haproxy_has_checked_i
     lb.observe("web-1", ALIVE)
     lb.up = {"web-1", "web-2"}
     lb.observe("web-2", LEAVING)
-    lb.advance(STALE_CHECK_TIME / 2)
+    lb.advance(NEW_SERVER_TIME / 2)
     assert lb.draining == set()
-    lb.advance(STALE_CHECK_TIME)
+    lb.advance(NEW_SERVER_TIME)
     assert lb.draining == {"web-2"}
 
 
