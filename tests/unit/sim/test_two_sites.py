@@ -13,6 +13,9 @@ from tests.unit.sim.harness import advance, breaks, until
 
 LAN = SerfConfig(swim=SwimConfig.lan())
 WITHOUT_NAME_CHECKS = SerfConfig(swim=replace(LAN.swim, check_names=False))
+SOAK_SEEDS = [
+    pytest.param(range(first, first + 100), marks=pytest.mark.soak) for first in range(0, 1000, 100)
+]
 
 
 def start(cluster, name, *seeds, address=None):
@@ -34,7 +37,7 @@ def shop():
     return cluster, last
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(1000), marks=pytest.mark.soak)], ids=len)
+@pytest.mark.parametrize("seeds", [range(4), *SOAK_SEEDS], ids=lambda seeds: f"{seeds[0]}..{seeds[-1]}")
 def test_sites_never_merge(seeds):
     handovers = 0
     for seed in seeds:
