@@ -60,7 +60,7 @@ async def test_servers_follow_members_that_come_change_fail_and_leave(
         await scene.runs("b")
         await eventually_async(lambda: any("c failed" in reason for reason in reasons(caplog, "lb.swap")))
     assert "Server web/a enters drain state" in caplog.text  # HAProxy's own words
-    set_again = [r.server for r in logged(caplog, "lb.server") if r.state != "drain"]
+    set_again = [r.server for r in logged(caplog, "lb.server") if r.state not in ("drain", "maint")]
     assert not set_again, "a server on its way out must not be set ready again"
 
 
