@@ -30,10 +30,11 @@ SELECTION = (
     "tests/e2e/https",
     "tests/e2e/containers",
 )
-LINK_TEST = (
-    "tests/project/test_readme.py::test_every_documentation_link_points_to_an_existing_file_and_section"
+NOT_RUN = (
+    "tests/project/test_readme.py::test_every_documentation_link_points_to_an_existing_file_and_section",
+    "tests/integration/cli/test_serf_compatibility.py::test_every_ipc_command_has_a_row",
 )
-"""Not run: it also covers links to source files, which may move. `missing_files` checks the users' files."""
+"""These tests check that a manual is up to date. `missing_files` checks the links to the users' files."""
 REFERENCE_SITE = "tests/e2e/containers/test_reference_site.py"
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 FULL_RUN = (
@@ -81,7 +82,7 @@ def missing_files(release: str) -> list[str]:
 
 def run_pytest(*arguments: str) -> int:
     command = [sys.executable, "-m", "pytest", "-q", "--require-programs", "-p", "expected_differences"]
-    command += ["-o", f"testpaths={' '.join(SELECTION)}", "--deselect", LINK_TEST]
+    command += ["-o", f"testpaths={' '.join(SELECTION)}", *(f"--deselect={test}" for test in NOT_RUN)]
     return subprocess.run([*command, *arguments], cwd=TREE, check=False).returncode
 
 
