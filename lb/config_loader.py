@@ -140,6 +140,11 @@ def explained_lb_config(
 ) -> Merged[LbConfig]:
     """Return the same settings as `load_lb_config`, together with the source of each value."""
     merged = _with_implied_backends(merge(LbConfig, _sources(overrides, config_file, environ)))
+    if "https" in merged.origins and not merged.config.https_listen:
+        raise ConfigError(
+            f"{merged.origins['https'][-1]}: certificates is missing: name a directory, such as "
+            '"/etc/letsencrypt/live", or set acme_email in [lb]'
+        )
     _check(merged.config)
     return merged
 
@@ -201,8 +206,12 @@ def _unused_settings(config: LbConfig, given: Container[str]) -> Iterator[tuple[
         for key, reason in _OBSOLETE.items()
         if getattr(config, key) != getattr(defaults, key)
     )
-    if config.trusted_proxies and not config.https.certificates:
+    if config.trusted_proxies and not config.https_listen:
         yield "trusted_proxies", " without [lb.https]: the forwarded headers of every peer are kept"
+    if not config.acme_email:
+        yield from (
+            (key, " without acme_email") for key in ("acme_directory", "acme_ca_file") if key in given
+        )
     if config.stop_haproxy_on_exit and not config.start_haproxy:
         yield "stop_haproxy_on_exit", " without start_haproxy"
     if config.min_servers is not None and config.min_backends not in (

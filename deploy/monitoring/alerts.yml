@@ -67,6 +67,14 @@ groups:
           summary: "A certificate at {{ $labels.instance }} is overdue for renewal"
           description: Run `gossip-lb status` to see which certificate it is, and check your ACME client.
 
+      - alert: GossipCertificateOrderFailing
+        expr: gossip_lb_certificate_retry_timestamp_seconds > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot order a certificate for {{ $labels.name }} ({{ $labels.reason }})"
+          description: "The next attempt is at {{ $value | humanizeTimestamp }}. `gossip-lb status` shows the full reason."
+
       - alert: GossipCertificateProblem
         expr: gossip_lb_certificate_problems > 0 or gossip_lb_hosts_without_certificate > 0
         for: 15m

@@ -12,7 +12,7 @@ from shutil import ignore_patterns
 from subprocess import PIPE
 
 from manuals import write_manuals
-from pruning import UNUSED
+from pruning import ACME_LIBRARIES, UNUSED
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -24,7 +24,7 @@ PREFIX = "usr/lib/gossip"
 
 PLATFORMS = ("--platform=manylinux_2_28_x86_64", "--platform=manylinux2014_x86_64")
 """The platforms for pip, which would otherwise choose wheels for the build machine's glibc."""
-BALANCERS = ("lb", "jinja2*", "markupsafe*")
+BALANCERS = ("lb", "jinja2*", "markupsafe*", *ACME_LIBRARIES)
 """Libraries that only gossip-lb needs."""
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/{}",

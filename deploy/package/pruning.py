@@ -8,6 +8,12 @@ UNUSED = (
 )
 """Parts of the interpreter and the libraries that neither program uses."""
 
+ACME_LIBRARIES = (
+    *("acme*", "certifi*", "charset_normalizer*", "josepy*", "OpenSSL", "pyopenssl*", "pyrfc3339*"),
+    *("requests*", "typing_extensions*", "urllib3*"),
+)
+"""The top-level entries of the ACME client's libraries. Only gossip-lb's package and image have them."""
+
 UNUSED_IN_CONTAINERS = (
     *("cffi", "pycparser*", "*.pyx", "*.h", "sitecustomize.py"),
     *("curses", "dbm", "multiprocessing", "unittest", "wsgiref", "xml", "xmlrpc", "zoneinfo"),

@@ -8,7 +8,8 @@
 The interpreter names the bundled dynamic loader and library directory, so it loads only NSS modules from the
 image. Its RPATH, unlike a RUNPATH, also applies to extension modules and to `dlopen`.
 
-With ``--only-libraries``, the script builds lib/ for an image that has its own Python.
+With ``--only-libraries``, the script builds lib/ for the HAProxy image, which has its own Python. Only that
+image gets the ACME client's libraries.
 """
 
 import re
@@ -20,7 +21,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import bytecode
-from pruning import UNUSED, UNUSED_IN_CONTAINERS
+from pruning import ACME_LIBRARIES, UNUSED, UNUSED_IN_CONTAINERS
 
 HERE = Path(__file__).parent
 PREFIX = Path("/opt/gossip")
@@ -38,8 +39,10 @@ LICENCE_TEXTS = ("Apache-2.0", "GPL-2", "GPL-3", "LGPL-2.1")
 
 def main() -> None:
     """Build the directory from scratch."""
-    install_libraries()
-    if "--only-libraries" not in sys.argv:
+    if "--only-libraries" in sys.argv:
+        install_libraries()
+    else:
+        install_libraries(without=ACME_LIBRARIES)
         install_runtime()
     run("chmod", "-R", "u=rwX,go=rX", PREFIX)
 
@@ -60,12 +63,13 @@ def run(*command: str | Path, directory: str | None = None) -> str:
     return subprocess.run(command, cwd=directory, stdout=subprocess.PIPE, text=True, check=True).stdout  # noqa: S603
 
 
-def install_libraries() -> None:
-    """Install the Python libraries as bytecode without sources."""
+def install_libraries(without: tuple[str, ...] = ()) -> None:
+    """Install the Python libraries as bytecode without sources. `without` has patterns of top-level names."""
     with TemporaryDirectory() as downloaded:
         options = ("--no-cache-dir", "--no-compile", "--only-binary=:all:", "--require-hashes")
         locked = HERE / "requirements.lock"
         run(sys.executable, "-m", "pip", "install", *options, "--target", downloaded, "-r", locked)
+        run("rm", "-rf", *(path for pattern in without for path in Path(downloaded).glob(pattern)))
         shutil.copytree(downloaded, LIBRARIES, ignore=IGNORE_UNUSED)
     bytecode.compile_directory(LIBRARIES, bytecode.replace_with_bytecode)
     run("strip", "--strip-unneeded", *LIBRARIES.rglob("*.so"))

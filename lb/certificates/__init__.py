@@ -1,1 +1,1 @@
-"""Finds the TLS certificates that certbot, lego or an operator provide, and prepares them for HAProxy."""
+"""Finds or orders TLS certificates, and prepares them for HAProxy."""

@@ -56,12 +56,25 @@ class Certificate(Struct, frozen=True, kw_only=True):
         return host in self.names or _wildcard_for(host) in self.names
 
 
+class FailedOrder(Struct, frozen=True):
+    """Why gossip-lb could not order the certificate for `host`. `kind` is one word for `reason`."""
+
+    host: str
+    kind: str
+    reason: str
+    next_attempt: float
+
+
 class CertificateSet(Struct, frozen=True):
     """The certificates to serve. Clients that send no name get the first."""
 
     certificates: tuple[Certificate, ...] = ()
     problems: tuple[str, ...] = ()  # one sentence for each
     unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
+    automatic_hosts: tuple[
+        str, ...
+    ] = ()  # gossip-lb orders their certificates, because the operator has none
+    failed_orders: tuple[FailedOrder, ...] = ()
 
     def covers(self, host: str) -> bool:
         """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""

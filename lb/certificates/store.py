@@ -3,7 +3,8 @@
 HAProxy never reads the files that certbot or lego write, so a half-written file cannot break a reload or a
 restart. A scan takes these steps:
 
-1. `layouts` lists the files, and `pairing` finds each certificate's chain and key among them.
+1. `layouts` lists the files, and `pairing` finds each certificate's chain and key among them. A routed
+   host without such a certificate gets the certificate that `automatic` has ordered.
 2. `selection` chooses among those certificates and the certificates that were served before.
 3. `copies` writes a combined file for each chosen certificate. Its name is the digest of its content. So a
    renewal changes haproxy.cfg, and is applied, recorded and rolled back like any other change.
@@ -17,20 +18,22 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError, os_reason
 from gossip.safe_read import read_bounded
+from lb.certificates.automatic.storage import STORAGE_NAME, Storage
 from lb.certificates.copies import Copies
-from lb.certificates.layouts import list_files
+from lb.certificates.layouts import Listing, list_files
 from lb.certificates.pairing import Inventory, pair_up
 from lb.certificates.pem import KeyPair
 from lb.certificates.selection import Certificate, CertificateSet, Trust, defect, format_time, keep, select
 from lb.file_watch import WatchedFiles, stamps_of
 
-__all__ = ["Certificate", "CertificateSet", "CertificateStore"]
+__all__ = ["Automatic", "Certificate", "CertificateSet", "CertificateStore"]
 
 log = logging.getLogger("lb")
 
@@ -46,8 +49,15 @@ RESCAN_INTERVAL = 60.0
 """Seconds between scans of unchanged files. Certificates expire, and a failed write may work later."""
 
 
+class Automatic(NamedTuple):
+    """The routed host names for which gossip-lb may order certificates, and where it stores them."""
+
+    hosts: tuple[str, ...]
+    storage: Storage
+
+
 class CertificateStore:
-    """Copies the certificates in the directory `source` into `state_dir`, which nothing else may use.
+    """Copies the certificates of `source` and `automatic` into `state_dir`, which nothing else may use.
 
     The certificates that were served before are read from `previous_dir`, by default from `state_dir`. They
     are not kept for the names in `retired_hosts`. The constructor blocks.
@@ -55,12 +65,14 @@ class CertificateStore:
 
     def __init__(
         self,
-        source: Path,
+        source: Path | None,
         state_dir: Path,
         retired_hosts: Collection[str] = (),
         previous_dir: Path | None = None,
+        automatic: Automatic | None = None,
     ) -> None:
-        self._source = source.absolute()
+        self._source = None if source is None else source.absolute()
+        self._automatic = automatic
         self._copies = Copies(state_dir)
         self._retired_hosts = frozenset(retired_hosts)
         self._lock = threading.Lock()
@@ -76,7 +88,8 @@ class CertificateStore:
         """
         with self._lock:
             now = time.time()
-            inventory = _read_directory(self._source)
+            inventory = _read_files(self._list_source())
+            automatic_hosts = self._add_automatic(inventory, now)
             found = {self._copies.describe(pair, str(path)): pair for path, pair in inventory.pairs.items()}
             served = self._choose(found, inventory, now)
             try:
@@ -91,14 +104,33 @@ class CertificateStore:
             self._served = self._pairs_of(served, found)
             if save:
                 self._save(served, inventory)
-            self._last_scan = _explain(served, list(found), inventory, now)
+            explained = _explain(served, list(found), inventory, now)
+            self._last_scan = replace(explained, automatic_hosts=automatic_hosts)
             return self._last_scan
+
+    def _list_source(self) -> Listing:
+        return Listing() if self._source is None else list_files(self._source)
+
+    def _add_automatic(self, inventory: Inventory, now: float) -> tuple[str, ...]:
+        """Add the ordered certificates of the hosts that `inventory` does not cover. Return those hosts."""
+        if self._automatic is None:
+            return ()
+        own = (self._copies.describe(pair) for pair in inventory.pairs.values())
+        valid = CertificateSet(tuple(each for each in own if each.is_valid_at(now)))
+        hosts = tuple(host for host in self._automatic.hosts if not valid.covers(host))[:MAX_CERTIFICATES]
+        ordered = pair_up(self._automatic.storage.certificate_files(hosts))
+        inventory.pairs.update(ordered.pairs)
+        inventory.parts.update(ordered.parts)
+        inventory.problems.update(ordered.problems)
+        self._served = {each: pair for each, pair in self._served.items() if _may_be_kept(each, hosts)}
+        return hosts
 
     def _choose(self, found: Collection[Certificate], inventory: Inventory, now: float) -> list[Certificate]:
         chosen = select([*found, *keep(self._served, list(found), self._retired_hosts, now)], now)
         if len(chosen) <= MAX_CERTIFICATES:
             return list(chosen)
-        inventory.problems[self._source] = f"there are more than {MAX_CERTIFICATES} certificates"
+        directory = self._source or self._copies.directory
+        inventory.problems[directory] = f"there are more than {MAX_CERTIFICATES} certificates"
         in_use = {name for certificate in self._served for name in certificate.names}
         preferred = set(sorted(chosen, key=lambda each: in_use.isdisjoint(each.names))[:MAX_CERTIFICATES])
         return [each for each in chosen if each in preferred]
@@ -143,12 +175,23 @@ class CertificateStore:
                     on_change(current)
 
     def _watched_paths(self) -> list[Path]:
-        listing = list_files(self._source)
-        return [*listing.directories, *listing.files]
+        listing = self._list_source()
+        ordered = [] if self._automatic is None else [self._automatic.storage.hosts_directory]
+        return [*listing.directories, *listing.files, *ordered]
 
 
-def _read_directory(directory: Path) -> Inventory:
-    listing = list_files(directory)
+def _may_be_kept(certificate: Certificate, automatic_hosts: Collection[str]) -> bool:
+    """Return whether a served certificate may outlast its source.
+
+    After a change of the authority, an ordered certificate stays until the new authority has issued one. A
+    staging certificate does not stay, because clients reject it.
+    """
+    if STORAGE_NAME not in Path(certificate.source).parts:
+        return True
+    return certificate.trust is not Trust.STAGING and any(map(certificate.covers, automatic_hosts))
+
+
+def _read_files(listing: Listing) -> Inventory:
     contents = {}
     for path in listing.files:
         try:

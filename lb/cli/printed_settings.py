@@ -57,7 +57,7 @@ def _effective_values(config: LbConfig, renderer: Renderer) -> Iterator[str]:
     for name in config.backends:
         for key, value in to_builtins(render.settings_of(name)).items():
             yield f"# backend.{name}.{key} = {inline_text(value)}"
-    for key, value in to_builtins(config.https).items() if config.https.certificates else ():
+    for key, value in to_builtins(config.effective_https or {}).items():
         if value is not None:
             yield f"# https.{key} = {inline_text(value)}"
     ports = ", ".join(map(str, sorted(renderer.host.ipv6_ports)))

@@ -19,6 +19,7 @@ from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
 from lb.config_loader import Settings
 from lb.controller import Controller, DecisionTrigger
+from lb.daemon.automatic_certificates import AutomaticCertificates
 from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
@@ -84,7 +85,8 @@ class Daemon:
         self.current = current = CurrentSite(site, settings.agent, target, applier, balancer, controller)
         traffic = TrafficTask(haproxy, balancer, controller, lambda: current.site)
         history = History(config.target.with_name(FOLDER_NAME))
-        self._core = Core(current, target, applier, balancer, controller, traffic, DrainStore(file), history)
+        drains, automatic = DrainStore(file), AutomaticCertificates(current, applier)
+        self._core = Core(current, target, applier, balancer, controller, traffic, drains, history, automatic)
         self._reloads = Reloads(settings, source, current, applier)
         self._watcher = EditWatcher(current, applier, target.changes)
         self._settings, self._digest = settings, source.digest
@@ -132,7 +134,8 @@ class Daemon:
         """
         own = (
             *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
-            *(self.watch_edits, self.watch_certificates, self.serve_commands, self._core.traffic.run),
+            *(self.watch_edits, self.watch_certificates, self.order_certificates),
+            *(self.serve_commands, self._core.traffic.run),
         )
         return await service.run(
             self._reloads.with_seeds(self._settings.agent),
@@ -197,6 +200,11 @@ class Daemon:
         await self._haproxy_ready.wait()
         await self._controller.review()  # the balancer needs its first plan
         await watch_certificates(self.current)
+
+    async def order_certificates(self, agent: Agent) -> None:
+        """Order and renew certificates, with ``acme_email``."""
+        await self._haproxy_ready.wait()
+        await self._core.automatic.run(agent)
 
     async def monitor_outages(self, _agent: Agent) -> None:
         """Log when HAProxy stops serving, and when it is back."""

@@ -44,10 +44,10 @@ async def watch_certificates(current: CurrentSite) -> None:
     async def watch(files: HttpsFiles) -> None:
         await files.watch(lambda: current.install(current.site, "certificates changed"))
 
-    await _follow(current, attrgetter("https"), watch)
+    await follow(current, attrgetter("https"), watch)
 
 
-async def _follow(
+async def follow(
     current: CurrentSite,
     subject_of: Callable[[Site], Subject | None],
     watch: Callable[[Subject], Awaitable[None]],
@@ -75,7 +75,7 @@ class EditWatcher:
 
     async def run(self) -> None:
         """Apply edits until cancelled."""
-        await _follow(self._current, attrgetter("user_config_path"), self._watch)
+        await follow(self._current, attrgetter("user_config_path"), self._watch)
 
     async def _watch(self, path: Path) -> None:
         watched_paths, fingerprint = partial(self._watched_paths, path), partial(self._fingerprint, path)

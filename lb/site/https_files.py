@@ -22,7 +22,7 @@ from gossip.safe_read import read_bounded
 from lb.certificates.acme import account_paths, acme_thumbprint, find_account_thumbprints
 from lb.certificates.copies import Copies
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
-from lb.certificates.store import Certificate, CertificateSet, CertificateStore
+from lb.certificates.store import Automatic, Certificate, CertificateSet, CertificateStore
 from lb.file_watch import WatchedFiles, stamps_of
 from lb.haproxy.render.https import Https, HttpsSettings
 
@@ -30,6 +30,7 @@ log = logging.getLogger("lb")
 
 CERTIFICATES_NAME = ".lb.certificates"
 CRT_LISTS_NAME = ".lb.crt-lists"
+CHALLENGE_MAP_NAME = ".lb.acme-challenges"
 MAX_CRT_LISTS = 200
 """How many crt-lists are kept. A configuration in the history may still name an older list."""
 POLL_INTERVAL = 0.5
@@ -39,7 +40,7 @@ _CRT_LIST = re.compile(rb"/%s/([0-9a-f]{32})\b" % re.escape(CRT_LISTS_NAME).enco
 
 
 class HttpsFiles:
-    """The certificates and the ACME account that `settings` name. The copies are kept in `directory`.
+    """The certificates and the ACME account of `settings` and `automatic`. Copies are kept in `directory`.
 
     The certificates that were served before are read from `previous_directory`, by default from
     `directory`. The constructor blocks.
@@ -49,14 +50,20 @@ class HttpsFiles:
     """
 
     def __init__(
-        self, settings: HttpsSettings, directory: Path, previous_directory: Path | None = None
+        self,
+        settings: HttpsSettings,
+        directory: Path,
+        previous_directory: Path | None = None,
+        automatic: Automatic | None = None,
     ) -> None:
-        self.settings = settings
+        self.settings, self.automatic = settings, automatic
+        self._challenge_map = "" if automatic is None else str(directory / CHALLENGE_MAP_NAME)
         self._lists = directory / CRT_LISTS_NAME
         self._copies = Copies(directory / CERTIFICATES_NAME)
         previous = (previous_directory or directory) / CERTIFICATES_NAME
+        self._source = Path(settings.certificates) if settings.certificates else None
         self._store = CertificateStore(
-            Path(settings.certificates), self._copies.directory, settings.retired_hosts, previous
+            self._source, self._copies.directory, settings.retired_hosts, previous, automatic
         )
         self.certificates = self._store.scan(save=False)  # HAProxy may still reject the settings
         self._listed: tuple[str, tuple[Certificate, ...]] = "", ()  # the name and content of one crt-list
@@ -116,7 +123,7 @@ class HttpsFiles:
     def _account_paths(self) -> list[Path]:
         if self.settings.acme_account:
             return [Path(self.settings.acme_account)]
-        return account_paths(Path(self.settings.certificates))
+        return [] if self._source is None else account_paths(self._source)
 
     def _note_certificates(self, certificates: CertificateSet) -> None:
         self.certificates = certificates
@@ -144,11 +151,14 @@ class HttpsFiles:
         content = format_crt_list(certificates)
         path = self._lists / hashlib.sha256(content).hexdigest()[:32]
         names = tuple(name for certificate in certificates for name in certificate.names)
-        https = Https(self.settings, str(path), names, thumbprint)
+        automatic_hosts = self.certificates.automatic_hosts
+        https = Https(self.settings, str(path), names, thumbprint, self._challenge_map, automatic_hosts)
         try:
             self._write_list(path, content)
         except OSError as error:
             raise ConfigError(f"cannot write the list of certificates {path}: {os_reason(error)}") from None
+        if self._challenge_map:
+            _create(Path(self._challenge_map))
         return https
 
     def _write_list(self, path: Path, content: bytes) -> None:
@@ -167,7 +177,7 @@ class HttpsFiles:
             return self.settings.acme_thumbprint
         if self.settings.acme_account:
             return acme_thumbprint(Path(self.settings.acme_account))
-        found = find_account_thumbprints(Path(self.settings.certificates))
+        found = () if self._source is None else find_account_thumbprints(self._source)
         self.account_warning = (
             f"there are {len(found)} ACME accounts, and challenges are answered only for the oldest: "
             "set acme_account in [lb.https] to the key file of the right account"
@@ -176,3 +186,11 @@ class HttpsFiles:
         )
         # An account that is added later must not displace the account that renews the certificates.
         return found[-1] if found else ""
+
+
+def _create(path: Path) -> None:
+    """Create the empty file `path` if it is missing, because HAProxy needs it to start."""
+    try:
+        path.touch(mode=0o600)
+    except OSError as error:
+        raise ConfigError(f"cannot create {path}: {os_reason(error)}") from None

@@ -25,6 +25,7 @@ from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
+from lb.site.automatic import automatic_source, check_automatic
 from lb.site.host_facts import make_renderer
 from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode, choose_mode
@@ -62,6 +63,7 @@ def load_site(
         except ConfigError:
             files = FileSet()  # a template's servers do not depend on the other files
         generated, warnings = make_renderer(settings, found, files, carried)
+        warnings += tuple(check_automatic(settings))
         https = _open_https(settings, previous, scratch)
         renderer = generated.with_https(https.current if https else None)
     else:
@@ -77,7 +79,7 @@ def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | Non
     """Yield the site without writing to its directory. With `carried`, it is the site after a take-over."""
     if carried is not None:
         settings = replace(settings, take_over=True)
-    with TemporaryDirectory() if settings.https.certificates else nullcontext() as scratch:
+    with TemporaryDirectory() if settings.https_listen else nullcontext() as scratch:
         yield load_site(settings, found, carried=carried, scratch=Path(scratch) if scratch else None)
 
 
@@ -107,11 +109,13 @@ def _variables_of(settings: LbConfig) -> Mapping[str, str] | None:
 
 
 def _open_https(settings: LbConfig, previous: Site | None, scratch: Path | None) -> HttpsFiles | None:
-    if not settings.https.certificates:
+    https, automatic = settings.effective_https, automatic_source(settings)
+    if https is None:
         return None
-    if previous is not None and previous.settings.https == settings.https:
-        return previous.https
-    return HttpsFiles(settings.https, scratch or settings.target.parent, settings.target.parent)
+    files = None if previous is None else previous.https
+    if files is not None and (files.settings, files.automatic) == (https, automatic):
+        return files
+    return HttpsFiles(https, scratch or settings.target.parent, settings.target.parent, automatic)
 
 
 def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: FileSet) -> PlanConfig:
@@ -153,6 +157,8 @@ def _user_config_renderer(
         raise ConfigError(
             f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the {kind}"
         )
+    if config.acme_email:
+        raise ConfigError(f"acme_email has no effect on {path}: remove the setting, and use certbot or lego")
     if config.https.certificates:
         raise ConfigError(f"[lb.https] has no effect on {path}: write the bind line into that file instead")
     tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]

@@ -25,7 +25,7 @@ def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
     kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
     lost = (line for key, line in _frontend_lines(found.content) if key not in kept)
     # The lines for HTTPS depend on the certificates, which change without the settings.
-    return tuple(line for line in lost if not (config.https.certificates and is_https_line(line)))
+    return tuple(line for line in lost if not (config.https_listen and is_https_line(line)))
 
 
 def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from gossip.errors import ConfigError, GossipError
 from gossip.escape import one_line
+from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.config import LbConfig
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
@@ -146,23 +147,27 @@ def _check_permissions(settings: LbConfig) -> Iterator[Finding]:
 
 def check_certificates(config: LbConfig, files: HttpsFiles) -> Iterator[Finding]:
     """Report each file, the routed hosts without a certificate, and the ACME account."""
-    found, directory = files.certificates, config.https.certificates
+    found = files.certificates
+    directory = config.https.certificates or config.target.with_name(STORAGE_NAME)
     notes = (
         *(one_line(f"{each.source}: {', '.join(each.names)}") for each in found.certificates),
         *(one_line(f"not used: {file}: {reason}") for file, reason in found.unused),
     )
     if found.certificates:
         yield Finding(f"certificates are served from {directory}", notes=notes)
-    else:
+    elif not found.automatic_hosts:
         what = f"{directory} has no certificate yet, so only HTTP is served"
         yield Finding(what, notes=notes, is_warning=True)
     for problem in (*found.problems, *filter(None, [files.account_warning])):
         yield Finding(one_line(problem), is_warning=True)
-    if found.certificates and (missing := uncovered_hosts(found, config.routes)):
+    if found.automatic_hosts:
+        yield Finding(f"certificates are ordered from {config.acme_directory}", notes=found.automatic_hosts)
+    missing = [host for host in uncovered_hosts(found, config.routes) if host not in found.automatic_hosts]
+    if missing and (found.certificates or found.automatic_hosts):
         yield Finding(f"no certificate covers {', '.join(missing)}", is_warning=True)
     if thumbprint := files.current.thumbprint:
         yield Finding(f"ACME challenges are answered for the account with the thumbprint {thumbprint}")
-    else:
+    elif not config.acme_email:
         yield Finding("no ACME account was found, so ACME challenges go to the backends")
 
 

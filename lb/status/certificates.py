@@ -8,12 +8,13 @@ from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
 from gossip.phrases import counted
+from lb.certificates.selection import format_time
 from lb.status.model import CertificateReport, Expiry
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from lb.certificates.selection import Certificate, CertificateSet
+    from lb.certificates.selection import Certificate, CertificateSet, FailedOrder
 
 DAY = 86_400
 EXPIRY_WARNING = 14 * DAY
@@ -41,7 +42,7 @@ def certificate_report(found: CertificateSet, routes: Iterable[str], now: float)
     """Return the report on `found`. `routes` are written like ``shop.example.com/api``."""
     return CertificateReport(
         tuple(_expiry(each, now) for each in sorted(found.certificates, key=lambda each: each.not_after)),
-        found.problems,
+        (*map(_describe_failure, found.failed_orders), *found.problems),
         uncovered_hosts(found, routes),
     )
 
@@ -55,6 +56,9 @@ def uncovered_hosts(found: CertificateSet, routes: Iterable[str]) -> tuple[str, 
 def certificate_metrics(found: CertificateSet, report: CertificateReport) -> list[Family]:
     """Return the metrics. Of several certificates with the same first name, the first to expire counts."""
     last_first = sorted(found.certificates, key=lambda each: -each.not_after)
+    retries: dict[tuple[str, ...], int] = {
+        (each.host, each.kind): int(each.next_attempt) for each in found.failed_orders
+    }
     return [
         Family(
             "gossip_lb_certificate_expiry_timestamp_seconds",
@@ -73,7 +77,14 @@ def certificate_metrics(found: CertificateSet, report: CertificateReport) -> lis
             "gossip_lb_certificate_problems",
             "gauge",
             "Problems with certificate files.",
-            len(report.problems),
+            len(found.problems),
+        ),
+        Family(
+            "gossip_lb_certificate_retry_timestamp_seconds",
+            "gauge",
+            "When a failed certificate order is tried again, in seconds since 1970.",
+            retries,
+            ("name", "reason"),
         ),
         single(
             "gossip_lb_hosts_without_certificate",
@@ -82,6 +93,11 @@ def certificate_metrics(found: CertificateSet, report: CertificateReport) -> lis
             len(report.uncovered_hosts),
         ),
     ]
+
+
+def _describe_failure(order: FailedOrder) -> str:
+    next_attempt = format_time(order.next_attempt)
+    return f"cannot order a certificate for {order.host}: {order.reason}; next attempt at {next_attempt}"
 
 
 def _expiry(certificate: Certificate, now: float) -> Expiry:

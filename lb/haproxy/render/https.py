@@ -9,15 +9,19 @@ from collections.abc import Iterator
 from ipaddress import ip_network
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
+from gossip.settings.setting import Implied
 from lb.haproxy.render.routes import REQUEST_HOST
 from lb.haproxy.render.values import acl_lines, check_bind, check_path
 
 HTTPS_PORT = 443
+IMAGE_HTTPS_PORT = 8443
 MAX_PATH = 1000
 MAX_TRUSTED_PROXIES = 1000
+_DEFAULT_LISTEN = Implied((f"*:{HTTPS_PORT}",))
 _CHALLENGES = "/.well-known/acme-challenge/"
 _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{43}")
 _HSTS_HEADER = "Strict-Transport-Security"
@@ -28,14 +32,14 @@ _CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
 
 
 class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The table ``[lb.https]``. HTTPS is on if `certificates` is set.
+    """The table ``[lb.https]``. HTTPS is on if `certificates` or ``acme_email`` is set.
 
     Raises:
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
     certificates: str = ""  # a directory
-    listen: tuple[str, ...] = (f"*:{HTTPS_PORT}",)
+    listen: tuple[str, ...] = _DEFAULT_LISTEN
     redirect: bool = True  # from HTTP to HTTPS
     redirect_port: int | None = None  # by default the port of the first address in `listen`
     acme_account: str = ""  # a key file; by default the account next to `certificates`
@@ -63,6 +67,13 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         _check_thumbprint(self.acme_thumbprint)
         self._check_combinations()
 
+    def with_image_defaults(self) -> "HttpsSettings":
+        """Return the settings for a container whose port 8443 is published as 443, unless `listen` is set."""
+        if not isinstance(self.listen, Implied):
+            return self
+        redirect_port = self.redirect_port or (HTTPS_PORT if self.redirect else None)
+        return replace(self, listen=(f":{IMAGE_HTTPS_PORT}",), redirect_port=redirect_port)
+
     def _check_combinations(self) -> None:
         if self.acme_thumbprint and self.acme_account:
             raise ConfigError("acme_account and acme_thumbprint are both given: choose one")
@@ -83,10 +94,16 @@ class Https(Struct, frozen=True):
     crt_list: str  # the path of HAProxy's list of certificate files
     names: tuple[str, ...] = ()  # the host names and wildcards that the certificates cover
     thumbprint: str = ""  # of the ACME account; "" if there is no account
+    challenge_map: str = ""  # the path of the map from tokens to responses; "" without automatic certificates
+    automatic_hosts: tuple[str, ...] = ()  # the host names whose certificates gossip-lb orders
 
     def __post_init__(self) -> None:
         """Validate the values that were found on disk."""
         check_path("the list of certificates", self.crt_list, MAX_PATH)
+        if self.challenge_map:
+            check_path("the map of challenges", self.challenge_map, MAX_PATH)
+        if "," in self.challenge_map:  # it would end the argument of HAProxy's converter
+            raise ConfigError(f"acme_email cannot be used with {self.challenge_map}: remove the comma")
         _check_thumbprint(self.thumbprint)
 
     @property
@@ -100,13 +117,7 @@ class Https(Struct, frozen=True):
 
     def rules(self) -> Iterator[str]:
         """Yield the lines for ACME challenges, HSTS and the redirect. They follow `forwarding_rules`."""
-        if self.thumbprint:
-            # The response repeats the token, so the pattern allows only the characters of a real token.
-            yield (
-                "http-request return status 200 content-type text/plain "
-                f'lf-string "%[path,field(-1,/)].{self.thumbprint}" '
-                f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
-            )
+        yield from self._challenge_rules()
         if max_age := _HSTS_MAX_AGE.fullmatch(self.settings.hsts_max_age):
             policy = f"max-age={int(max_age[1]) * _SECONDS[max_age[2]]}"
             if self.settings.hsts_include_subdomains:
@@ -115,6 +126,25 @@ class Https(Struct, frozen=True):
             yield f'http-after-response set-header {_HSTS_HEADER} "{policy}" if {{ ssl_fc }}'
         if self.settings.redirect:
             yield from self._redirect_rules()
+
+    def _challenge_rules(self) -> Iterator[str]:
+        respond, is_challenge = (
+            "http-request return status 200 content-type text/plain",
+            f"path_beg {_CHALLENGES}",
+        )
+        if self.challenge_map:
+            response = f"path,field(-1,/),map({self.challenge_map})"
+            yield f'{respond} lf-string "%[{response}]" if {{ {is_challenge} }} {{ {response} -m found }}'
+        if self.thumbprint:
+            # The response repeats the token, so the pattern allows only the characters of a real token.
+            yield (
+                f'{respond} lf-string "%[path,field(-1,/)].{self.thumbprint}" '
+                f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
+            )
+        if hosts := [host for host in self.automatic_hosts if _CERTIFICATE_NAME.fullmatch(host)]:
+            # An application that received these requests could get a certificate for the host.
+            yield from acl_lines(f"automatic_host {REQUEST_HOST} -m str", hosts)
+            yield f"http-request return status 404 if {{ {is_challenge} }} automatic_host"
 
     def _redirect_rules(self) -> Iterator[str]:
         # Only a host with a certificate is redirected. Any other host would get a certificate error.
@@ -161,7 +191,14 @@ def forwarding_rules(
 
 def is_https_line(line: str) -> bool:
     """Return whether `line` is a frontend line that `Https` or `forwarding_rules` may have produced."""
-    parts = (" crt-list ", " has_certificate ", "acme-challenge/", "X-Forwarded-", _HSTS_HEADER)
+    parts = (
+        " crt-list ",
+        " has_certificate ",
+        " automatic_host ",
+        "acme-challenge/",
+        "X-Forwarded-",
+        _HSTS_HEADER,
+    )
     return any(part in line for part in parts)
 
 

@@ -19,7 +19,7 @@ from tests.e2e.containers.engine import PROJECT_LABEL, docker
 from tests.e2e.containers.hosts import Host, Hosts
 from tests.e2e.containers.package_harness import FOLDER, run_commands
 from tests.e2e.containers.reference_clients import Browser
-from tests.e2e.https.manual import API, HAPROXY, HTTPS, SHOP, TUTORIAL, TWO_BALANCERS, blocks
+from tests.e2e.https.manual import ACME_CLIENTS, API, HAPROXY, HTTPS, SHOP, TUTORIAL, TWO_BALANCERS, blocks
 from tests.support.certificates import issue
 from tests.support.waiting import eventually
 
@@ -126,7 +126,7 @@ class ReferenceSite:
 
     def start_api(self) -> None:
         """Start the WebSocket application on both hosts, advertise it, and make Django trust the proxy."""
-        services, *_ = blocks(HTTPS, "Get certificates from Let's Encrypt")
+        services, *_ = blocks(ACME_CLIENTS, "Use certbot")
         _, setting = blocks(HTTPS, "Pass the client's address to the application")
         # By default, uvicorn sends a ping every 20 s, so a WebSocket would never be idle.
         options = f"--ws-ping-interval 3600 --forwarded-allow-ips {self.balancer.address}"
@@ -143,7 +143,7 @@ class ReferenceSite:
 
     def configure_https(self) -> None:
         """Follow the page about HTTPS up to the first order."""
-        _, register, settings, apply, challenge, _ = blocks(HTTPS, "Get certificates from Let's Encrypt")
+        _, register, settings, apply, challenge, _ = blocks(ACME_CLIENTS, "Use certbot")
         type_on([self.balancer], register, "rm /etc/gossip/lb.toml", append("/etc/gossip/lb.toml", settings))
         type_on([self.balancer], apply)
         eventually(lambda: healthy_servers(self.balancer) == 4, what="both applications are UP")
@@ -152,11 +152,11 @@ class ReferenceSite:
 
     def order_certificate(self) -> None:
         """Order the first load balancer's certificate."""
-        type_on([self.balancer], blocks(HTTPS, "Get certificates from Let's Encrypt")[-1])
+        type_on([self.balancer], blocks(ACME_CLIENTS, "Use certbot")[-1])
 
     def add_balancer(self) -> Host:
         """Set up a second load balancer with its own certificate, and return it."""
-        account, order = blocks(HTTPS, "Use several load balancers")
+        account, order = blocks(ACME_CLIENTS, "Use several load balancers")
         install, join, start, _ = blocks(TWO_BALANCERS, "Add the second load balancer")
         second = self._boot("lb-2")
         type_on([second], account, install, join, start)

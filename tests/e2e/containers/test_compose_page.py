@@ -14,7 +14,7 @@ import pytest
 from tests.e2e.containers.engine import ROOT, ComposeSite, EngineError, Images, run
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.site import is_served_by, names
-from tests.e2e.https.manual import SHOP, blocks
+from tests.e2e.https.manual import ACME_CLIENTS, SHOP, blocks
 from tests.support.certificates import ROOT_CA, issue
 from tests.support.waiting import eventually
 
@@ -115,7 +115,7 @@ def test_scaling_a_bad_release_a_good_one_and_a_rollback_fail_no_request(reader:
 
 
 def test_https_is_served_after_a_reload_and_follows_a_renewal(reader: Reader) -> None:
-    copy, settings = blocks(PAGE, "Serve HTTPS")
+    copy, settings = blocks(ACME_CLIENTS, "Copy certificates into a container")
     reader.append("site/root.pem", ROOT_CA.pem.decode())
     request = f"-fL --cacert root.pem -w '%{{certs}}' http://{SHOP}/"
 

@@ -18,7 +18,7 @@ from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import INSTALL_TIMEOUT
 from tests.e2e.containers.reference_clients import RATE, WebSocket, ping_redis
 from tests.e2e.containers.reference_site import BLOG, LIVE, ReferenceSite, append, dual_stack_hosts, type_on
-from tests.e2e.https.manual import API, HAPROXY, HTTPS, SHOP, TUTORIAL, blocks
+from tests.e2e.https.manual import ACME_CLIENTS, API, HAPROXY, SHOP, TUTORIAL, blocks
 from tests.support.certificates import issue
 from tests.support.waiting import eventually
 
@@ -260,7 +260,7 @@ def test_two_balancers_drop_no_request_and_keep_an_idle_websocket_open(site: Ref
     ):
         opened = time.monotonic()
         with no_failed_requests(site, "renewal"):
-            type_on([first], *blocks(HTTPS, "Test a renewal"))
+            type_on([first], *blocks(ACME_CLIENTS, "Test a renewal"))
             wait_for_certificate(site, first)
         renewed = time.monotonic()
         assert reloaded.echo("after the reload") == "after the reload"
@@ -271,7 +271,7 @@ def test_two_balancers_drop_no_request_and_keep_an_idle_websocket_open(site: Ref
         site.add_dns_records(first)
         with no_failed_requests(site, "dry run, restart and renewal"):
             check_dry_run(site)
-            type_on([first], *blocks(HTTPS, "Test a renewal"))
+            type_on([first], *blocks(ACME_CLIENTS, "Test a renewal"))
             wait_for_certificate(site, first)
 
         assert not reloaded.stays_idle(renewed + IDLE_SECONDS + 10 - time.monotonic())

@@ -6,7 +6,7 @@ from textwrap import dedent
 from tests.support.paths import ROOT
 
 TUTORIAL, HTTPS, TWO_BALANCERS = "tutorial.md", "howto/https.md", "howto/two-balancers.md"
-HAPROXY = "howto/haproxy.md"
+HAPROXY, ACME_CLIENTS = "howto/haproxy.md", "howto/acme-clients.md"
 SHOP, API = "shop.example.com", "api.example.com"
 
 

@@ -3,15 +3,15 @@
 The commands run unchanged, except that their paths are moved into the host's directory.
 """
 
-import json
 import re
 import shutil
 import ssl
 
 import pytest
 
-from tests.e2e.https.manual import API, HTTPS, SHOP, blocks
-from tests.support.certificates import ROOT_CA, issue
+from tests.e2e.https.authority import Authority
+from tests.e2e.https.manual import ACME_CLIENTS, API, SHOP, blocks
+from tests.support.certificates import ROOT_CA
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -20,26 +20,7 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-_, REGISTER, SETTINGS, _, CHALLENGE, ORDER = blocks(HTTPS, "Get certificates from Let's Encrypt")
-
-
-def start_pebble(new_host, balancer) -> str:
-    """Start an ACME server for which every name resolves to `balancer`, and return its URL."""
-    pebble = new_host("pebble")
-    (pebble.directory / "tls.pem").write_bytes(issue(pebble.address).combined)
-    addresses = {"listenAddress": ":443", "managementListenAddress": ":15000", "httpPort": 80}
-    settings = {"pebble": {**addresses, "certificate": "tls.pem", "privateKey": "tls.pem"}}
-    (pebble.directory / "pebble.json").write_text(json.dumps(settings))
-    only_dns = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''"
-    pebble.start("dns", f"pebble-challtestsrv {only_dns} -defaultIPv4 {balancer.address}")
-    pebble.env |= {"PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0", "PEBBLE_AUTHZREUSE": "0"}
-    pebble.start("pebble", "pebble -config pebble.json -dnsserver 127.0.0.1:8053")
-    eventually(lambda: pebble.sh("ss -Hlun sport = 8053"), what="the DNS server listens")
-    eventually(lambda: pebble.sh("curl -sSk https://127.0.0.1/dir"), what="Pebble listens")
-    eventually(
-        lambda: not balancer.sh(f"curl -sSk -o pebble-root.pem https://{pebble.address}:15000/roots/0")
-    )
-    return f"https://{pebble.address}/dir"
+_, REGISTER, SETTINGS, _, CHALLENGE, ORDER = blocks(ACME_CLIENTS, "Use certbot")
 
 
 class Site:
@@ -47,7 +28,8 @@ class Site:
 
     def __init__(self, new_host, client: str, options: str) -> None:
         self.host = host = new_host("lb-1")
-        self._server = start_pebble(new_host, host)
+        authority = Authority(new_host("pebble"), host.address)
+        self._server = authority.url
         programs = host.directory / "usr/local/sbin"
         for directory in (programs, host.directory / "etc/cron.d", host.directory / "var/lib/letsencrypt"):
             directory.mkdir(parents=True)
@@ -57,7 +39,7 @@ class Site:
         (programs / client).write_text(wrapper)
         (programs / client).chmod(0o755)
         (host.directory / ".curlrc").write_text(
-            f'connect-to = "::{host.address}:"\ncacert = pebble-root.pem\n'
+            f'connect-to = "::{host.address}:"\ncacert = {authority.root}\n'
         )
         trusted = host.directory / "root.pem"
         trusted.write_bytes(ROOT_CA.pem)
@@ -102,14 +84,14 @@ def test_certbot_orders_at_the_first_attempt_and_renews(new_host) -> None:
     site.start(SETTINGS)
     site.type(ORDER)
     first = site.wait_until_served(path)
-    site.type(*blocks(HTTPS, "Test a renewal"))
+    site.type(*blocks(ACME_CLIENTS, "Test a renewal"))
     assert site.wait_until_served(path) != first
     assert "level=warn" not in "".join(re.findall(".*certificate.*", site.host.log("gossip-lb")))
 
 
 @pytest.mark.needs("lego")
 def test_lego_orders_at_the_first_attempt_and_renews(new_host) -> None:
-    prepare, setting, order, renew = blocks(HTTPS, "Use lego instead of certbot")
+    prepare, setting, order, renew = blocks(ACME_CLIENTS, "Use lego instead of certbot")
     site, path = Site(new_host, "lego", ""), f"/etc/lego/certificates/{SHOP}.crt"
     site.type(prepare)
     site.start(re.sub("certificates = .*\n", setting, SETTINGS))

@@ -24,4 +24,4 @@ def test_report_names_what_expires_first_and_everything_that_needs_attention():
     ]
     expiry, *counts = certificate_metrics(found, report)
     assert expiry.samples == {"a.test": int(13.9 * DAY), "*.b.test": int(-0.1 * DAY)}
-    assert [sum(family.samples.values()) for family in counts] == [2, 1, 1]
+    assert [sum(family.samples.values()) for family in counts] == [2, 1, 0, 1]

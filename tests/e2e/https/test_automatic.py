@@ -1,0 +1,345 @@
+"""gossip-lb orders and renews certificates by itself, from a Pebble of the test's own.
+
+The hosts have no route to the outside, and every load balancer names that Pebble.
+"""
+
+import json
+import os
+import re
+import signal
+import stat
+import subprocess
+import sys
+import time
+
+import pytest
+
+from tests.e2e.https.authority import Authority
+from tests.e2e.https.manual import API, HTTPS, SHOP, blocks
+from tests.support.certificates import ROOT_CA, issue
+from tests.support.waiting import NotReadyError, Retry, eventually
+
+pytestmark = [
+    pytest.mark.needs("netns", "haproxy", "curl", "pebble", "pebble-challtestsrv"),
+    pytest.mark.timeout(300),
+]
+
+CHALLENGES = "/.well-known/acme-challenge"
+FIVE_NAMES = [f"site-{number}.example.com" for number in range(5)]
+
+
+class Balancer:
+    """A load balancer that orders from `authority`."""
+
+    def __init__(self, host, authority: Authority, names=(SHOP,), more: str = "") -> None:
+        self.host, self.authority = host, authority
+        self.config = host.directory / "haproxy.cfg"
+        (host.directory / "ca.pem").write_bytes(ROOT_CA.pem)
+        host.env |= {
+            "GOSSIP_LB_ACME_DIRECTORY": authority.url,
+            "GOSSIP_LB_ACME_CA_FILE": str(host.directory / "ca.pem"),
+            "GOSSIP_LB_MIN_RELOAD_INTERVAL": "1s",
+            "GOSSIP_HTTP": "127.0.0.1:7374",
+        }
+        self.configure(names, more)
+
+    def configure(self, names, more: str = "", email: str = "ops@example.com") -> None:
+        routes = "".join(f'"{name}" = "web"\n' for name in names)
+        settings = f'[lb]\nacme_email = "{email}"\n[lb.routes]\n{routes}{more}'
+        (self.host.directory / "lb.toml").write_text(settings)
+
+    def start(self, options: str = "") -> "Balancer":
+        self.process = self.host.start_balancer(f"{options} --config-path {self.config}")
+        return self
+
+    def kill(self) -> None:
+        """Kill gossip-lb, but not HAProxy."""
+        self.process.kill()
+        self.process.wait()
+
+    def command(self, words: str) -> str:
+        return self.host.sh(f"gossip-lb {words} --config-path {self.config}")
+
+    def get(self, name: str, output: str = "%{http_code}", root=None) -> str:
+        """Send a request that verifies the certificate. Raise NotReadyError if the connection fails."""
+        options = f"--cacert {root or self.authority.root} --connect-to ::{self.host.address}: -m 20"
+        return self.host.sh(f"curl -sS {options} -o /dev/null -w '{output}' https://{name}/")
+
+    def get_plain(self, name: str, path: str = "/") -> str:
+        return self.host.sh(
+            f"curl -sS -w ' %{{http_code}}' -H 'Host: {name}' http://{self.host.address}{path}"
+        )
+
+    def serial(self, name: str) -> str:
+        return re.search(r"Serial Number:(\S+)", self.get(name, "%{certs}"))[1]
+
+    def wait_until_served(self, *names: str) -> None:
+        for name in names:
+            eventually(lambda name=name: self.get(name), 120, lambda: self.host.log("gossip-lb"))
+
+    def problems(self) -> str:
+        # The exit code is not 0 for a site without servers.
+        status = self.host.sh(f"gossip-lb status --format json --config-path {self.config} || true")
+        if not status:
+            raise NotReadyError("gossip-lb does not respond")
+        return "\n".join(json.loads(status)["certificates"]["problems"])
+
+    def wait_for_problem(self, text: str) -> None:
+        eventually(lambda: text in self.problems(), what=lambda: self.host.log("gossip-lb"), interval=0.5)
+
+    def clients(self) -> list[str]:
+        """Return the ACME client processes on this host."""
+        pids = subprocess.check_output(["ip", "netns", "pids", self.host.namespace], text=True).split()
+        files = [f"/proc/{pid}/cmdline" for pid in pids]
+        command = ["grep", "-ls", "automatic[.]client", os.devnull, *files]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
+
+
+def new_balancer(new_host, names=(SHOP,), **options) -> Balancer:
+    host = new_host("lb-1")
+    return Balancer(host, Authority(new_host("pebble"), host.address, **options), names)
+
+
+def start_application(new_host, balancer: Balancer, service: str = "web") -> None:
+    """Start a web server that has a file for the challenge ``forged``, and wait until it gets requests."""
+    web = new_host("web-1")
+    (web.directory / f"site{CHALLENGES}").mkdir(parents=True)
+    (web.directory / f"site{CHALLENGES}/forged").write_text("forged")
+    web.start("web", f"{sys.executable} -m http.server -d site 8000")
+    agent = f"--node web-1 --bind {web.address} --retry-join {balancer.host.address} --retry-interval 1s"
+    web.start("agent", f"gossip agent {agent} --service {service}=8000")
+
+
+@pytest.mark.system
+def test_manuals_settings_serve_trusted_https_and_a_restart_orders_nothing(new_host) -> None:
+    balancer = new_balancer(new_host, bad_nonces=30)
+    authority, directory = balancer.authority, balancer.host.directory
+    (directory / "lb.toml").write_text(
+        blocks(HTTPS, "Get certificates automatically")[0] + 'localhost = "shop"\n'
+    )
+    balancer.start()
+    start_application(new_host, balancer, "shop")
+    balancer.wait_until_served(SHOP, API)
+    eventually(lambda: balancer.get(SHOP) == "200")
+    assert balancer.get_plain(SHOP).endswith("308")
+    assert balancer.get_plain("localhost", f"{CHALLENGES}/forged") == "forged 200"
+    assert balancer.get_plain(SHOP, f"{CHALLENGES}/forged") == "404"
+    assert balancer.problems() == ""
+    stored = [path for path in (directory / ".lb.acme").rglob("*") if path.is_file()]
+    assert [stat.S_IMODE(path.stat().st_mode) for path in stored] == [0o600] * 3
+
+    balancer.kill()
+    balancer.configure([SHOP, API, "new.example.com"])
+    balancer.start().wait_until_served("new.example.com")
+    assert authority.issued == 3
+    assert balancer.host.log("gossip-lb").count("ordering a certificate") == 3
+
+
+def start_cluster(new_host, names, count: int) -> list[Balancer]:
+    """Start load balancers without names, kill the last, and then give `names` to the others at once."""
+    hosts = [new_host(f"lb-{number}") for number in range(count + 1)]
+    authority = Authority(new_host("pebble"), hosts[0].address)
+    *balancers, dead = (Balancer(host, authority, ["localhost"]) for host in hosts)
+    for balancer in (*balancers, dead):
+        balancer.start(f"--retry-join {hosts[0].address} --retry-interval 1s")
+    for host in hosts:
+        eventually(lambda host=host: host.sh("gossip members").count("alive") == len(hosts), interval=0.5)
+    dead.host.close()
+    for balancer in balancers:
+        balancer.configure(names)
+        balancer.process.send_signal(signal.SIGHUP)
+    return balancers
+
+
+@pytest.mark.parametrize(
+    ("names", "count", "is_spread"),
+    [
+        pytest.param([SHOP], 2, False, marks=pytest.mark.system, id="two"),
+        pytest.param(FIVE_NAMES, 3, False, marks=pytest.mark.soak, id="three-validated-at-one"),
+        pytest.param(FIVE_NAMES, 3, True, marks=pytest.mark.soak, id="three-validated-at-any"),
+        pytest.param([SHOP], 6, False, marks=pytest.mark.soak, id="six"),
+    ],
+)
+def test_every_balancer_succeeds_at_once_while_another_is_dead(new_host, names, count, is_spread) -> None:
+    balancers = start_cluster(new_host, names, count)
+    authority = balancers[0].authority
+    for number, name in enumerate(names if is_spread else ()):
+        authority.resolve(name, balancers[number % count].host.address)
+    for balancer in balancers:
+        balancer.wait_until_served(*names)
+        assert "cannot order" not in balancer.host.log("gossip-lb")
+    assert authority.issued == count * len(names)
+
+
+@pytest.mark.system
+def test_wrong_dns_record_is_reported_and_blocks_no_other_name(new_host) -> None:
+    balancer = new_balancer(new_host, [SHOP, API])
+    balancer.authority.resolve(API, balancer.authority.host.address)
+    balancer.start().wait_until_served(SHOP)
+    balancer.wait_for_problem(API)
+    assert re.fullmatch(
+        rf"cannot order .* {API}: .*connection refused; next attempt at .*", balancer.problems()
+    )
+    assert re.search(
+        rf"cannot order a certificate.* host={API} .*refused.* next_attempt=", balancer.host.log("gossip-lb")
+    )
+    metrics = balancer.host.sh("curl -sS http://127.0.0.1:7374/metrics")
+    assert f'gossip_lb_certificate_retry_timestamp_seconds{{name="{API}",reason="connection"}}' in metrics
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        pytest.param("/finalize-order/", marks=pytest.mark.system),
+        *(
+            pytest.param(step, marks=pytest.mark.soak)
+            for step in ("/dir", "/sign-me-up", "/order-plz", "/authZ/", "/chalZ/", "/my-order/", "/certZ/")
+        ),
+    ],
+)
+def test_order_that_is_killed_yields_one_certificate(new_host, step) -> None:
+    balancer = new_balancer(new_host)
+    authority = balancer.authority
+    authority.behave(hang_after=step)
+    balancer.start()
+    eventually(
+        lambda: "hanging" in authority.host.log("gateway"), what=lambda: balancer.host.log("gossip-lb")
+    )
+    assert balancer.clients()
+    balancer.kill()
+    eventually(lambda: not balancer.clients(), what="the client has exited")
+    assert balancer.get_plain(SHOP).endswith("503")
+    authority.behave()
+    balancer.start().wait_until_served(SHOP)
+    assert authority.issued == 1
+
+
+@pytest.mark.system
+def test_own_certificates_and_the_thumbprint_rule_work_alongside(new_host) -> None:
+    balancer, thumbprint = new_balancer(new_host), "t" * 43
+    own = balancer.host.directory / "own"
+    own.mkdir()
+    (own / "api.pem").write_bytes(issue(API).combined)
+    balancer.configure([SHOP, API], f'[lb.https]\ncertificates = "{own}"\nacme_thumbprint = "{thumbprint}"\n')
+    balancer.start().wait_until_served(SHOP)
+    assert balancer.get(API, root="ca.pem") == "503"
+    for name in (SHOP, API):
+        assert balancer.get_plain(name, f"{CHALLENGES}/token") == f"token.{thumbprint} 200"
+    assert balancer.authority.issued == 1
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", ["down", "hang", "rate limit", "wrong DNS"])
+def test_fault_is_named_and_the_order_later_succeeds(new_host, fault) -> None:
+    balancer = new_balancer(new_host)
+    authority = balancer.authority
+    balancer.start().wait_until_served(SHOP)
+    begin, text, end = {
+        "down": (authority.stop, "Connection refused", authority.start),
+        "hang": (lambda: authority.behave(hang_after="/order-plz"), "did not respond", authority.behave),
+        "rate limit": (
+            lambda: authority.behave(rate_limited="/order-plz", retry_after=40),
+            "too many new orders",
+            authority.behave,
+        ),
+        "wrong DNS": (
+            lambda: authority.resolve(API, authority.host.address),
+            "connection refused",
+            lambda: authority.resolve(API, balancer.host.address),
+        ),
+    }[fault]
+    begin()
+    began = time.monotonic()
+    balancer.configure([SHOP, API])
+    balancer.command("reload")
+    balancer.wait_for_problem(text)
+    assert balancer.get(SHOP) == "503"
+    end()
+    balancer.wait_until_served(API)
+    assert balancer.problems() == ""
+    assert fault != "rate limit" or time.monotonic() - began > 40
+    assert authority.issued == 2
+
+
+@pytest.mark.soak
+def test_full_disk_is_named_and_orders_nothing(new_host) -> None:
+    balancer = new_balancer(new_host)
+    storage = balancer.host.directory / ".lb.acme"
+    storage.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256k", "tmpfs", storage], check=True)
+    try:
+        balancer.start().wait_until_served(SHOP)
+        with pytest.raises(OSError, match="No space"):
+            (storage / "filler").write_bytes(bytes(512 * 1024))
+        balancer.configure([SHOP, API])
+        balancer.command("reload")
+        balancer.wait_for_problem("o space left")
+        assert (balancer.get(SHOP), balancer.authority.requests("/order-plz")) == ("503", 1)
+        (storage / "filler").unlink()
+        balancer.wait_until_served(API)
+    finally:
+        subprocess.run(["umount", "--lazy", storage], check=True)
+
+
+@pytest.mark.soak
+def test_twenty_restarts_order_nothing_and_no_email_contacts_nothing(new_host) -> None:
+    balancer = new_balancer(new_host)
+    authority = balancer.authority
+    balancer.start().wait_until_served(SHOP)
+    for _ in range(20):
+        balancer.kill()
+        balancer.start()
+        eventually(lambda: balancer.problems() == "", interval=0.5)
+    balancer.configure([SHOP, API])
+    balancer.command("reload")
+    balancer.wait_until_served(API)
+    assert (authority.requests("/order-plz"), authority.issued) == (2, 2)
+
+    balancer.kill()
+    contacts = authority.requests("/")
+    balancer.configure([SHOP, "new.example.com"], email="")
+    balancer.start()
+    eventually(lambda: balancer.get_plain(SHOP).endswith("503"), what="the redirect has ended")
+    assert authority.requests("/") == contacts
+
+
+@pytest.mark.soak
+def test_authoritys_suggestion_advances_the_renewal(new_host) -> None:
+    balancer = new_balancer(new_host, lifetime=100)
+    balancer.authority.behave(renewal_window={"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"})
+    balancer.start().wait_until_served(SHOP)
+    (record,) = (balancer.host.directory / ".lb.acme").glob("*/hosts/*.json")
+    for attempt in Retry():
+        with attempt:
+            certificate = json.loads(record.read_text())["content"]["certificate"]
+            assert certificate["renew_at"] < certificate["not_before"]
+    first = balancer.serial(SHOP)
+    eventually(lambda: balancer.serial(SHOP) != first, 120, interval=1)
+    assert balancer.authority.issued == 2
+
+
+@pytest.mark.soak
+def test_new_authority_replaces_the_certificate(new_host) -> None:
+    balancer = new_balancer(new_host)
+    balancer.start().wait_until_served(SHOP)
+    balancer.kill()
+    moved = Balancer(balancer.host, Authority(new_host("other"), balancer.host.address))
+    moved.start().wait_until_served(SHOP)
+    with pytest.raises(NotReadyError):
+        balancer.get(SHOP)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(900)
+def test_ten_minutes_with_short_certificates_lose_no_request(new_host) -> None:
+    balancer = new_balancer(new_host, lifetime=120)
+    balancer.start()
+    start_application(new_host, balancer)
+    eventually(lambda: balancer.get(SHOP) == "200")
+    options = f"--cacert {balancer.authority.root} --connect-to ::{balancer.host.address}: --rate 10/s"
+    # Each request has a connection of its own, so each request verifies the certificate.
+    requests = f"--http1.1 --no-sessionid -H Connection:close 'https://{SHOP}/?[1-6000]'"
+    load = balancer.host.start("load", f"curl -sS {options} -o /dev/null -w '%{{http_code}}\\n' {requests}")
+    load.wait()
+    assert balancer.host.log("load").split() == ["200"] * 6000
+    assert balancer.authority.issued >= 8

@@ -1,0 +1,187 @@
+"""The settings and the files of automatic certificates. No test here starts an order."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.certificates.automatic.scheduler import Issued, Record
+from lb.certificates.automatic.settings import public_hosts
+from lb.certificates.automatic.storage import Storage, StorageError
+from lb.certificates.store import Automatic, CertificateStore
+from lb.config_loader import conflict_warnings, load_lb_config
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.https import HttpsSettings
+from lb.site.automatic import is_on_volume
+from lb.site.load import load_site
+from tests.support.certificates import ROOT_CA, authority, issue
+
+SHOP, API = "shop.example.com", "api.example.com"
+DIRECTORY = "https://ca.invalid/dir"
+TMPFS = "2 1 0:2 / /run rw - tmpfs tmpfs rw\n"
+
+
+def store_certificate(storage: Storage, host: str, **options) -> None:
+    made = issue(host, **options)
+    key = made.combined.removeprefix(made.chain).decode()
+    times = dict.fromkeys(("not_before", "not_after", "ordered_at", "renew_at", "check_at"), 0.0)
+    storage.save(host, Record(certificate=Issued(chain=made.chain.decode(), key=key, **times)))
+
+
+def scan(storage: Storage, *hosts: str):
+    own, state = storage.parent / "own", storage.parent / "state"
+    return CertificateStore(own, state, automatic=Automatic(hosts, storage)).scan()
+
+
+def settings(tmp_path, text: str = "", **flags):
+    (tmp_path / "lb.toml").write_text(text)
+    flags = {"config_path": str(tmp_path / "haproxy.cfg"), "acme_directory": DIRECTORY, **flags}
+    return load_lb_config(flags, tmp_path / "lb.toml", {})
+
+
+def site(tmp_path, **flags):
+    return load_site(settings(tmp_path, acme_email="ops@example.com", **flags), FileOnDisk(None, None))
+
+
+@pytest.fixture
+def storage(tmp_path) -> Storage:
+    return Storage(tmp_path, DIRECTORY)
+
+
+def test_only_public_host_names_are_ordered() -> None:
+    skipped = [
+        "*",
+        "/api",
+        "*.example.com",
+        "10.0.0.1",
+        "localhost",
+        "web",
+        "a.local",
+        "a.internal",
+        "a_b.com",
+    ]
+    assert public_hosts([*skipped, f"{SHOP}/api", SHOP, "xn--bcher-kva.example"]) == (
+        SHOP,
+        "xn--bcher-kva.example",
+    )
+
+
+def test_account_is_kept_for_each_authority(storage, tmp_path) -> None:
+    assert storage.account_key() == Storage(tmp_path, DIRECTORY).account_key()
+    assert storage.account_key() != Storage(tmp_path, f"{DIRECTORY}2").account_key()
+
+
+def test_longest_host_name_is_stored(storage) -> None:
+    host = ".".join(["a" * 63] * 3 + ["b" * 61])
+    storage.save(host, Record(failures=3))
+    assert storage.load(storage.path_of(host)) == Record(failures=3)
+
+
+def test_first_format_is_read_and_a_later_format_is_rejected(storage) -> None:
+    storage.account_key()
+    path = storage.path_of(SHOP)
+    path.write_text('{"version": 1, "content": {"failures": 2, "retry_at": 5}}')
+    assert storage.load(path) == Record(failures=2, retry_at=5)
+    path.write_text('{"version": 2, "other": []}')
+    with pytest.raises(StorageError, match="has format 2: upgrade gossip-lb"):
+        storage.load(path)
+    path.write_text('{"version": 1, "cont')
+    assert storage.load(path) == Record()
+
+
+@pytest.mark.parametrize(("days", "automatic_hosts"), [((-1, 5), ()), ((-9, -1), (SHOP,))])
+def test_operators_certificate_replaces_the_ordered_one_while_it_is_valid(
+    storage, days, automatic_hosts
+) -> None:
+    store_certificate(storage, SHOP)
+    scan(storage, SHOP)
+    (storage.parent / "own").mkdir()
+    (storage.parent / "own/all.pem").write_bytes(issue("*.example.com", days=days).combined)
+    found = scan(storage, SHOP)
+    assert found.automatic_hosts == automatic_hosts
+    assert any(SHOP in each.names for each in found.certificates) == bool(automatic_hosts)
+
+
+def test_certificate_of_a_removed_route_is_not_served_but_returns_with_the_route(storage) -> None:
+    for host in (SHOP, API):
+        store_certificate(storage, host)
+    assert scan(storage, SHOP, API).covers(API)
+    found = scan(storage, SHOP)
+    assert (found.covers(API), found.problems) == (False, ())
+    assert scan(storage, SHOP, API).covers(API)
+
+
+@pytest.mark.parametrize(("issuer", "is_kept"), [("(STAGING) Test", False), ("Production", True)])
+def test_only_a_staging_certificate_ends_with_a_change_of_authority(storage, issuer, is_kept) -> None:
+    store_certificate(storage, SHOP, issuer=authority(issuer, ROOT_CA))
+    assert scan(storage, SHOP).covers(SHOP)
+    assert scan(Storage(storage.parent, f"{DIRECTORY}2"), SHOP).covers(SHOP) == is_kept
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ({"acme_email": "ops"}, "expected one email address"),
+        ({"acme_email": "a@example.com,b@example.com"}, "expected one email address"),
+        ({"acme_directory": "http://ca.invalid/dir"}, "expected the URL of an ACME directory"),
+    ],
+)
+def test_invalid_setting_is_rejected(tmp_path, flags, message) -> None:
+    with pytest.raises(ConfigError, match=message):
+        settings(tmp_path, **flags)
+
+
+def test_https_table_needs_certificates_or_an_email_address(tmp_path) -> None:
+    table = '[lb.https]\nlisten = [":444"]\n'
+    assert settings(tmp_path, table, acme_email="ops@example.com").https_listen == (":444",)
+    with pytest.raises(ConfigError, match=r"certificates is missing: .* or set acme_email"):
+        settings(tmp_path, table)
+
+
+def test_authority_without_an_email_address_is_a_warning() -> None:
+    assert conflict_warnings({"acme_directory": DIRECTORY}, None, {}) == [
+        "acme_directory has no effect without acme_email"
+    ]
+
+
+def test_unusable_ca_file_is_rejected(tmp_path) -> None:
+    with pytest.raises(ConfigError, match=r"acme_ca_file .* has no certificate"):
+        site(tmp_path, acme_ca_file=str(tmp_path / "lb.toml"))
+
+
+def test_site_without_a_public_host_name_is_a_warning(tmp_path) -> None:
+    assert any("acme_email orders nothing" in warning for warning in site(tmp_path).warnings)
+
+
+def test_own_haproxy_cfg_rejects_the_setting(tmp_path) -> None:
+    (tmp_path / "own.cfg").write_text("global\nbackend web\n")
+    with pytest.raises(ConfigError, match=r"^acme_email has no effect on .*own\.cfg: remove the setting"):
+        site(tmp_path, template=str(tmp_path / "own.cfg"))
+
+
+def test_images_ports_apply_unless_listen_is_set() -> None:
+    defaults, own = HttpsSettings().with_image_defaults(), HttpsSettings(listen=("*:443",))
+    assert (defaults.listen, defaults.redirect_port) == ((":8443",), 443)
+    assert HttpsSettings(redirect=False).with_image_defaults().redirect_port is None
+    assert own.with_image_defaults() == own
+
+
+@pytest.mark.parametrize(
+    ("mounts", "expected"),
+    [
+        ("", False),
+        (TMPFS, False),
+        (f"{TMPFS}3 2 8:0 /volumes/a /run/haproxy rw - ext4 /dev/sda rw\n", True),
+        (f"{TMPFS}3 2 0:9 /volumes/a /run/haproxy rw - tmpfs tmpfs rw\n", True),
+        ("2 1 8:0 / /run rw - ext4 /dev/sda rw\n", True),
+    ],
+)
+def test_volume_is_recognised(mounts, expected) -> None:
+    assert is_on_volume(Path("/run/haproxy"), f"1 0 0:1 / / rw - overlay overlay rw\n{mounts}") == expected
+
+
+def test_daemon_does_not_import_the_acme_library() -> None:
+    code = "import sys, lb.daemon.daemon; print({'acme', 'requests', 'OpenSSL'} & sys.modules.keys())"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "set()\n"
