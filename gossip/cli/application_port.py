@@ -22,6 +22,8 @@ from typing import NamedTuple
 
 from gossip.cli.service_probe import listeners, probe
 from gossip.drain.targets import Endpoint
+from gossip.host_port import host_port
+from gossip.phrases import listed
 from gossip.run.process_table import may_own_socket
 from gossip.tcp_listeners import all_listeners
 
@@ -29,6 +31,9 @@ OTHER_AGENT_TIME = 3.0
 """Seconds in which the agent of a port's owner starts. That agent polls its port at least once a second."""
 ACCEPT_TIMEOUT = 10.0
 """Seconds for which one connection waits to be accepted."""
+MAX_SHOWN_LISTENERS = 4
+DOCKER_DNS = "127.0.0.11"
+"""Docker's resolver listens on this address in every container."""
 _UNIX_LISTENER_FLAGS = "00010000"
 
 
@@ -73,6 +78,16 @@ class ApplicationPorts:
         """Return the ports that are open only on loopback."""
         return [port for port in self.numbers if _is_loopback_only(port)]
 
+    def listens_elsewhere(self) -> bool:
+        """Return whether the application has a listener, while no process listens on an endpoint."""
+        return not any(map(_listeners_at, self._endpoints)) and bool(_own_addresses())
+
+    def mismatch(self) -> str:
+        """Return where the application listens, and where it should listen."""
+        own = listed(_own_addresses(), MAX_SHOWN_LISTENERS) or "no port"
+        expected = dict.fromkeys(host_port(host or "0.0.0.0", port) for host, port in self._endpoints)  # noqa: S104
+        return f"the application listens on {own}, expected {' or '.join(expected)}"
+
     def _is_forwarded(self, endpoint: Endpoint) -> bool:
         """Return whether an endpoint without a local listener is open, as a published port is."""
         if not endpoint[0] or probe(endpoint, "", {}, is_own=True).problem:
@@ -103,6 +118,17 @@ class ApplicationPorts:
 
 def _may_own(found: Sequence[_Listener]) -> bool:
     return bool(found) and may_own_socket(os.getppid(), [listener.inode for listener in found])
+
+
+def _own_addresses() -> list[str]:
+    """Return the addresses of the application's TCP listeners, or else those of its Unix sockets."""
+    tcp = [
+        host_port(str(address), port)
+        for address, port, inode in all_listeners()
+        if str(address) != DOCKER_DNS and may_own_socket(os.getppid(), [inode])
+    ]
+    paths = (str(each.address).replace("\0", "@") for each in _unix_listeners() if _may_own([each]))
+    return sorted(set(tcp or paths))
 
 
 def _listeners_at(endpoint: Endpoint) -> list[_Listener]:

@@ -6,6 +6,7 @@ from typing import ParamSpec, TypeVar
 
 import click
 
+from gossip.cli.waiting_agent import waiting_reason
 from gossip.errors import CommandFailedError, ConfigError, GossipError
 from gossip.escape import one_line
 from gossip.ipc.address import ADDRESS_VARIABLES, AUTH_VARIABLES, DEFAULT_ADDRESS
@@ -83,7 +84,8 @@ def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = ""
     except ConfigError:
         raise
     except AgentUnreachableError as error:
-        raise CommandFailedError(f"{prefix}: {one_line(str(error))}. {ADVICE}") from None
+        reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {ADVICE}"
+        raise CommandFailedError(f"{prefix}: {reason}") from None
     except GossipError as error:
         reason = one_line(str(error))
         raise CommandFailedError(f"{prefix} at {rpc_addr}: {reason}") from None

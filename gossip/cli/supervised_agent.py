@@ -11,7 +11,7 @@ import os
 import signal
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from ipaddress import ip_address
@@ -29,6 +29,7 @@ from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
 from gossip.agent.service import PROGRAM, Agent, main, refuse
 from gossip.cli.application_port import ApplicationPorts
+from gossip.cli.waiting_agent import responding
 from gossip.drain.holds import ROLE_PREFIX, Target
 from gossip.drain.protocol import ROLE
 from gossip.drain.targets import Endpoint, all_targets, endpoints
@@ -44,6 +45,8 @@ POLL_INTERVAL_SHARE = 0.02
 CLOSED_WARN_AFTER = 60.0
 LOOPBACK_WARN_AFTER = 2.0
 """Seconds for which a port must be open only on loopback, because the other listeners may follow."""
+WRONG_PORT_INTERVAL = 5.0
+"""Seconds between two searches for the application's other listeners. Two in a row must find a listener."""
 NO_SERVICE_WARN_AFTER = 5.0
 """Seconds before a missing service is logged. Most one-off commands have ended by then."""
 NAME_SUFFIX_BYTES = 4
@@ -112,8 +115,11 @@ def wait_until_joinable(config: AgentConfig, parent: int | None, conditions: Joi
         bind = config.bind_endpoint
         gossip = ("" if bind.host in UNSPECIFIED else bind.host, bind.port)
         ports = ApplicationPorts(found, gossip, needs_accept=conditions.needs_accept)
-        with logging_to_stderr(config.log_format, config.log_level):
-            is_serving = _wait_for_port(ports, conditions.port_timeout, warns=True)
+        with (
+            logging_to_stderr(config.log_format, config.log_level),
+            responding(config.rpc_addr, ports.mismatch) as sleep,
+        ):
+            is_serving = _wait_for_port(ports, conditions.port_timeout, sleep, warns=True)
         if is_serving:
             _report(parent, reports.SERVING)
         else:
@@ -140,10 +146,13 @@ def application_ports(
     return list(dict.fromkeys(found))
 
 
-def _wait_for_port(ports: ApplicationPorts, timeout: float, *, warns: bool) -> bool:
+def _wait_for_port(
+    ports: ApplicationPorts, timeout: float, sleep: Callable[[float], None], *, warns: bool
+) -> bool:
     """Return whether the application serves one of `ports` within `timeout` seconds."""
     began = time.monotonic()
     loopback_since = math.inf
+    next_search, searches_with_listener = 1.0, 0
     while not ports.is_serving():
         waited = time.monotonic() - began
         if waited >= timeout:
@@ -151,20 +160,25 @@ def _wait_for_port(ports: ApplicationPorts, timeout: float, *, warns: bool) -> b
         if warns:
             on_loopback = ports.loopback_only()
             loopback_since = min(loopback_since, waited) if on_loopback else math.inf
+            if waited >= next_search:
+                next_search = waited + WRONG_PORT_INTERVAL
+                searches_with_listener = searches_with_listener + 1 if ports.listens_elsewhere() else 0
             if waited - loopback_since >= LOOPBACK_WARN_AFTER:
                 fields = {"port": on_loopback[0], "remedy": "make the application listen on 0.0.0.0"}
+                fields["reason"] = ports.mismatch()
                 log.warning("the application listens only on loopback: waiting to join", extra=fields)
                 warns = False
-            elif waited >= CLOSED_WARN_AFTER:
+            elif waited >= CLOSED_WARN_AFTER or (searches_with_listener > 1 and not on_loopback):
                 fields = {"ports": ",".join(map(str, ports.numbers)), "after": Seconds(waited)}
+                fields["reason"] = ports.mismatch()
                 log.warning("the application's port is closed: waiting to join", extra=fields)
                 warns = False
-        time.sleep(min(max(waited * POLL_INTERVAL_SHARE, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
+        sleep(min(max(waited * POLL_INTERVAL_SHARE, MIN_POLL_INTERVAL), MAX_POLL_INTERVAL))
     return True
 
 
 def _report_late_port(ports: ApplicationPorts, parent: int | None) -> None:
-    _wait_for_port(ports, math.inf, warns=False)
+    _wait_for_port(ports, math.inf, time.sleep, warns=False)
     _report(parent, reports.SERVING)
 
 
