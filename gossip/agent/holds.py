@@ -16,7 +16,7 @@ import trio
 from gossip.agent.node.driver import Driver
 from gossip.agent.state.holds_file import save_tags
 from gossip.drain.hold_watch import WATCH_INTERVAL, HoldWatch
-from gossip.drain.holds import Hold, holds_in, owner_event, with_abandoned
+from gossip.drain.holds import REJECTION_ID, Hold, holds_in, owner_event, with_abandoned
 from gossip.drain.releases import deploy_tags
 from gossip.errors import LocalProtocolError, os_reason
 
@@ -46,6 +46,10 @@ class HoldKeeper:
         """Save the holds and releases in the agent's tags, if they have changed."""
         if (tags := deploy_tags(agent.driver.node.tags)) == self._tags:
             return
+        for hold in set(holds_in(tags)) - set(holds_in(self._tags)):
+            if hold.id == REJECTION_ID:
+                fields = {"services": hold.services, "reason": hold.reason}
+                log.warning("release rejected: draining unless no other server is healthy", extra=fields)
         self._tags = tags
         self._changed.set()
         try:

@@ -44,6 +44,8 @@ SERVING_MARK = "!"
 """Follows the phase if a target keeps serving, because it is the only server of its backend."""
 FALLBACK_CLAIM = 0
 """Replaces the number of the claim in the tag of a fallback. Claims begin at 1."""
+REJECTION_ID = "soak"
+"""The ID of the hold that ``gossip ready --remember`` leaves after a failed soak."""
 MAX_DIGITS = 15
 
 

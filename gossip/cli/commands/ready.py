@@ -11,6 +11,7 @@ from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options
+from gossip.cli.waiting_agent import waiting_reason
 from gossip.errors import CommandFailedError, GossipError, os_reason
 from gossip.escape import one_line
 from gossip.ipc.client import Client
@@ -43,15 +44,15 @@ MAX_NETWORK_PROBLEMS = 2
     is_flag=True,
     help="After the first success, test only the services' ports and --check, until the container or the "
     "machine restarts. An outage of the load balancers then fails no health check. A failed soak is "
-    "remembered for five minutes.",
+    "remembered for five minutes, and drains the services until the next soak, except for a last server.",
 )
 @target_options
 @agent_options
 def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags: Any) -> int:  # noqa: ANN401
     """Succeed if every load balancer has this member's services in rotation.
 
-    The command changes nothing. On a load balancer that has no services of its own, it succeeds once the load
-    balancer has joined another member.
+    Without --remember, the command changes nothing. On a load balancer that has no services of its own, it
+    succeeds once the load balancer has joined another member.
     """
     from gossip.cli.deploy_host import RealHost, run_blocking  # `gossip --help` must not pay for these
     from gossip.deploy.host import AgentLostError
@@ -74,7 +75,8 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
         causes = [] if is_local else _network_problems(rpc_addr, rpc_auth)
         raise CommandFailedError("; ".join([f"not ready: {error}", *causes])) from None
     except AgentLostError as error:
-        raise CommandFailedError(f"not ready: the agent does not respond: {error}") from None
+        reason = waiting_reason(rpc_addr) or f"the agent does not respond: {error}"
+        raise CommandFailedError(f"not ready: {reason}") from None
     click.echo(f"ready: {one_line(message)}")
     return DONE
 
@@ -91,9 +93,12 @@ def _network_problems(rpc_addr: str, rpc_auth: str) -> list[str]:
 
 async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> str:
     """Query the load balancers unless an earlier command has saved its verdict. Return what is true."""
+    from msgspec.structs import replace
+
     from gossip.cli import confirmation_file
     from gossip.cli.repeated_ready import repeated_message
     from gossip.deploy.ready import SoakFailedError, ready, still_ready
+    from gossip.deploy.rejection import drain_rejected, end_rejection
 
     path = confirmation_file.confirmation_path(
         f"{rpc_addr} {options.services} {options.check} {options.soak}"
@@ -105,11 +110,17 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
         await still_ready(host, earlier)
         confirmation_file.link_command_line(path)
         return repeated_message(earlier.message)
+    if options.soak:
+        deadline = host.now() + options.up_timeout
+        await end_rejection(host, options.up_timeout)
+        options = replace(options, up_timeout=max(deadline - host.now(), 0.0))
     try:
         confirmation = await ready(host, options)
     except SoakFailedError as error:
         with suppress(OSError):  # the next check soaks again
             confirmation_file.save_verdict(path, confirmation_file.Rejection(str(error), host.now()))
+        with suppress(GossipError):  # the rejection matters more than why nothing is drained
+            await drain_rejected(host, options, str(error))
         raise
     try:
         confirmation_file.save_verdict(path, confirmation)

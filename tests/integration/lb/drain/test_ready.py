@@ -1,13 +1,14 @@
 """``gossip ready`` with real agents, a real load balancer and HAProxy."""
 
 import json
+import re
 import signal
 
 import pytest
 
 from tests.support.agents import OURS
 from tests.support.site import STATIC, Site
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
 
@@ -64,3 +65,29 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
         1,
         f"not ready: nothing accepts connections at {host.address}:8000\n",
     )
+
+
+def test_rejected_release_is_drained_until_its_next_soak_unless_it_is_the_last_server(site):
+    balancer = site.add_balancer()
+    old, new = site.add_host(application=STATIC), site.add_host(application=STATIC)
+    with_soak = ("ready", "--remember", "--soak=1h", WAIT)
+    soak = new.spawn([*OURS, *with_soak], "soak.log")
+    log = new.folder / "soak.log"
+    eventually(lambda: log.exists() and "soak: comparing" in log.read_text(), what="the soak begins")
+    (new.folder / "healthz").unlink()
+    assert soak.wait(60) == 1
+    (new.folder / "healthz").write_text("ok")
+    for attempt in Retry():
+        with attempt:
+            assert "deploy failed on" in balancer.gossip("status").stdout
+            assert balancer.in_rotation() == {old.address}
+            logs = "".join(file.read_text() for file in new.folder.glob("*.log"))
+            assert re.search("release rejected.*the soak failed", logs)
+
+    (old.folder / "healthz").unlink()
+    eventually(lambda: balancer.in_rotation() == {new.address}, what="the last server serves")
+    (old.folder / "healthz").write_text("ok")
+    eventually(lambda: balancer.in_rotation() == {old.address}, what="the rejected server is drained again")
+
+    assert new.gossip("ready", "--remember", "--soak=1ms", WAIT).returncode == 0
+    eventually(lambda: balancer.in_rotation() == {old.address, new.address}, what="both servers serve")
