@@ -100,6 +100,7 @@ def environments() -> dict[str, dict[str, str]]:
     examples = (DEPLOY / "compose" / f"{name}.yaml" for name in ("labels", "sidecar", "two-haproxy"))
     for file in (ROOT / "compose.yaml", *examples, *more):
         with_defaults = re.sub(r"\$\{\w+:?-([^}]*)\}", r"\1", file.read_text())
+        with_defaults = re.sub(r"\{\{\.[\w.]+\}\}", "1", with_defaults)  # Swarm's templates
         for name, service in yaml.safe_load(with_defaults)["services"].items():
             found[f"{file.name} {name}"] = dict(service.get("environment", {}))
     for group in nomad()["job"][0]['"site"']["group"]:
@@ -183,3 +184,10 @@ def test_images_have_the_libraries_of_the_lock_file_and_no_others():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     wanted = project["dependencies"] + project["optional-dependencies"]["lb"]
     assert {re.split(r"[<>=;]", line)[0].strip() for line in wanted} <= images.keys(), "run make lock"
+
+
+def test_swarm_members_are_named_after_their_host_and_a_load_balancer_keeps_its_name():
+    services = yaml.safe_load((DEPLOY / "swarm" / "stack.yaml").read_text())["services"]
+    names = services["web"]["environment"]["GOSSIP_NODE"], services["haproxy"]["hostname"]
+    web, balancer = (set(re.findall(r"\{\{(.*?)\}\}", name)) for name in names)
+    assert (web, balancer) == ({".Node.Hostname", ".Task.ID"}, {".Node.Hostname"})
