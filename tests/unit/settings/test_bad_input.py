@@ -76,6 +76,8 @@ BAD = {
     "backends": ("a$b", "backend 'a$b'"),
     "routes": ("a.example:81=web", "'a.example:81': a route applies to every port: write it like"),
     "allowed_networks": ("10.0.0.1/8", "allowed network '10.0.0.1/8'"),
+    "acme_email": ("ops", "expected one email address"),
+    "acme_directory": ("http://ca.invalid/dir", "expected the URL of an ACME directory"),
 }
 ANY_TEXT = {
     *("docker_network", "interface", "snapshot_path", "rpc_auth", "record_dir", "control", "http_names"),
@@ -89,7 +91,7 @@ ANY_TEXT = {
         "weight_tag",
         "backend_tag",
     ),
-    *("haproxy", "https", "backend"),
+    *("haproxy", "https", "backend", "acme_ca_file"),
 }
 """Names and paths that are not validated until the agent starts."""
 
