@@ -22,6 +22,8 @@ from lb.haproxy.render.values import BALANCE, is_duration
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 TABLES = {"lb.haproxy", "lb.backend", "lb.https"}
 """The known tables. tests/integration/lb/test_site.py covers [lb.backend.NAME] and [lb.https]."""
+NEED_AN_AUTHORITY = {"lb.acme_email", "lb.acme_directory", "lb.acme_ca_file"}
+"""A row must never contact the default certificate authority. tests/e2e/https covers these settings."""
 Values = Sequence[object]
 
 TYPICAL: Mapping[str, Values] = {
@@ -118,7 +120,7 @@ def all_values() -> dict[str, Values]:
     found = {
         name: TYPICAL.get(name) or _declared_values(name, item)
         for name, item in declared.items()
-        if name not in tables
+        if name not in tables | NEED_AN_AUTHORITY
     }
     defaults: Mapping[str, object] = msgspec.to_builtins(RenderConfig())
     for field, default in defaults.items():
