@@ -10,7 +10,6 @@ the number of edits of the soak variant.
 """
 
 import http.client
-import math
 import os
 import signal
 import socket
@@ -305,5 +304,6 @@ def test_check_reload_restart_and_reboot_agree(mode: str) -> None:
 def test_check_reload_restart_and_reboot_agree_after_many_edits(mode: str) -> None:
     Operator.edits, steps = 0, 25
     per_mode = int(os.environ.get("SETTINGS_EDITS", "500")) / len(MODES)
-    run(mode, examples=math.ceil(per_mode / steps), steps=steps + 1)
+    while Operator.edits < per_mode:  # Hypothesis may end an example early
+        run(mode, examples=2, steps=steps)
     print(f"{Operator.edits} edits")  # noqa: T201
