@@ -21,12 +21,6 @@ from gossip.drain.hold_query import (
 )
 from gossip.drain.holds import Phase, Target
 from gossip.phrases import shortened
-from lb.deploy.backend_hosts import Snapshot
-from lb.deploy.release_history import OldFault
-from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys
-from lb.deploy.turn_report import cancel_report, rejection, turn_report
-from lb.drain.drain_progress import DrainProgress
-from lb.drain.leaves import RELEASE_TIME
 from lb.policy.explain import statements
 from lb.policy.health import Health
 from lb.policy.members import MemberState
@@ -34,6 +28,12 @@ from lb.policy.plan import Registration, Server
 from lb.policy.rotation import Cause, Exclusion, Urgency
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
+from lb.queries.backend_hosts import Snapshot
+from lb.queries.drain_progress import DrainProgress
+from lb.queries.leaves import RELEASE_TIME
+from lb.queries.release_history import OldFault
+from lb.queries.seen_deploys import SeenDeploy, SeenDeploys
+from lb.queries.turn_report import cancel_report, rejection, turn_report
 
 CHECK_MARGIN = 1.1
 """A factor on the check interval, for a load balancer that spreads its checks or starts one late."""

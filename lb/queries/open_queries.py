@@ -16,15 +16,15 @@ from gossip.errors import RemoteProtocolError
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.address import unpack_address
-from lb.deploy.backend_hosts import Snapshot
-from lb.deploy.release_history import ReleaseHistory
-from lb.deploy.seen_deploys import SeenDeploys
-from lb.drain.leaves import Departures, Leave
 from lb.policy.error_rate import ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.snapshot import Policy
 from lb.policy.view import Servers
+from lb.queries.backend_hosts import Snapshot
 from lb.queries.hold_inquiry import Blockers, HoldInquiry, is_worth_sending, legacy_request, legacy_response
+from lb.queries.leaves import Departures, Leave
+from lb.queries.release_history import ReleaseHistory
+from lb.queries.seen_deploys import SeenDeploys
 
 QUERY_NAMES = (protocol.DRAIN, protocol.USE, hold_query.NAME)
 MARGIN = 1.0

@@ -5,9 +5,9 @@ from typing import NoReturn
 import trio
 
 from lb.balancer import DrainingBalancer
-from lb.deploy.backend_hosts import Snapshot
-from lb.deploy.release_history import ReleaseHistory
 from lb.policy.snapshot import Policy
+from lb.queries.backend_hosts import Snapshot
+from lb.queries.release_history import ReleaseHistory
 
 MIN_INTERVAL = 1.0
 """Minimum seconds between two checks of whether the releases serve well."""

@@ -12,11 +12,11 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
-from lb.deploy.release_history import ReleaseHistory
-from lb.drain.leaves import Leave
 from lb.policy.snapshot import Policy
 from lb.queries.hold_inquiry import Blockers
+from lb.queries.leaves import Leave
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
+from lb.queries.release_history import ReleaseHistory
 from lb.queries.release_monitor import monitor_releases
 
 MIN_POLL_TIME = 0.5

@@ -14,7 +14,7 @@ from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
-from lb.deploy.backend_hosts import ABSENT_TIME
+from lb.queries.backend_hosts import ABSENT_TIME
 from lb.sim.balancer import PLAN
 from lb.sim.roles import BACKEND, POOL
 

@@ -11,14 +11,14 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.sim.host import PauseMode
-from lb.deploy.backend_hosts import Snapshot
-from lb.deploy.release_history import ReleaseHistory
 from lb.policy.error_rate import ErrorRates
 from lb.policy.rotation import Cause
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import State
+from lb.queries.backend_hosts import Snapshot
+from lb.queries.release_history import ReleaseHistory
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -18,10 +18,10 @@ from lb.status.backends import error_ratio
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence, Set
 
-    from lb.deploy.backend_hosts import StoppedRelease
     from lb.policy.error_rate import ErrorRates
     from lb.policy.snapshot import PolicySnapshot
     from lb.policy.view import Servers, ServerView
+    from lb.queries.backend_hosts import StoppedRelease
     from lb.status.backends import BackendHealth
     from lb.status.recent_changes import ChangeHistory
     from lb.status.releases import BackendReleases

@@ -12,8 +12,8 @@ from lb.status.backends import MAX_NAMES, named
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from lb.deploy.backend_hosts import StoppedRelease
     from lb.policy.snapshot import PolicySnapshot
+    from lb.queries.backend_hosts import StoppedRelease
 
 
 class BackendReleases(NamedTuple):

@@ -27,11 +27,9 @@ AREAS = {
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
     "tests/unit/lb/render": ["lb/haproxy/render/*"],
-    "tests/unit/drain tests/unit/deploy tests/unit/lb/deploy tests/unit/lb/queries tests/unit/lb/status": [
+    "tests/unit/drain tests/unit/deploy tests/unit/lb/queries tests/unit/lb/status": [
         "gossip/drain/*",
         "gossip/deploy/*",
-        "lb/drain/*",
-        "lb/deploy/*",
         "lb/queries/*",
     ],
     "tests/unit/lb/sync": [f"lb/haproxy/sync/{name}.py" for name in ("next_action", "server_diff", "status")],

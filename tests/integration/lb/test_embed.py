@@ -7,7 +7,7 @@ import trio
 
 import gossip
 import lb
-from lb.deploy import release_history
+from lb.queries import release_history
 from tests.integration.agent.harness import join, running
 from tests.support.agents import free_block
 from tests.support.real_haproxy import HOST, web_servers

@@ -86,7 +86,7 @@ async def test_when_all_servers_leave_at_once_the_last_one_waits_for_a_new_one(
 async def test_the_only_server_keeps_serving_when_a_deploy_without_a_hold_asks_for_its_drain(
     site: HAProxySite, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lb.drain.leaves.SUCCESSOR_TIME", 0.0)
+    monkeypatch.setattr("lb.queries.leaves.SUCCESSOR_TIME", 0.0)
     async with farm(site, stop_timeout=0.01) as scene:  # a graceful stop would take a second
         port = await scene.serve("a", 0.0)
         host = await scene.scene.join_server("a", port)

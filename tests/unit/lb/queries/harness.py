@@ -7,14 +7,14 @@ from gossip.drain.hold_query import HoldRequest, Question, Report
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
 from gossip.serf.effects import MemberUpdated
 from gossip.serf.queries import IncomingQuery
-from lb.deploy.backend_hosts import Snapshot
-from lb.drain.drain_progress import IDLE_POLLS
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig
 from lb.policy.reconciler import Reconciler
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
+from lb.queries.backend_hosts import Snapshot
+from lb.queries.drain_progress import IDLE_POLLS
 from lb.queries.hold_inquiry import Blockers
 from lb.queries.open_queries import MAX_WAIT, DrainQueries
 from tests.unit.serf.harness import Rig

@@ -10,10 +10,10 @@ from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import LeaveIntent
-from lb.drain.drain_progress import IDLE_POLLS, TOO_FEW
-from lb.drain.leaves import REPLACEMENT_TIME, SUCCESSOR_TIME
 from lb.policy.view import ServerName, Traffic
 from lb.queries import open_queries
+from lb.queries.drain_progress import IDLE_POLLS, TOO_FEW
+from lb.queries.leaves import REPLACEMENT_TIME, SUCCESSOR_TIME
 from lb.queries.open_queries import FAST_INTERVAL, FAST_PERIOD, MARGIN, MAX_WAIT, SLOW_INTERVAL, is_from
 from tests.unit.lb.queries.harness import DOWN, DRAINED, MAINTENANCE, UP, WEB, Balancer
 

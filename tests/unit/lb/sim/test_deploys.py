@@ -7,10 +7,10 @@ from gossip.drain import turns
 from gossip.drain.protocol import TAG, VERSION
 from gossip.sim.actions import OperatorCommand
 from gossip.sim.scenario import Scenario, read_scenario
-from lb.deploy import turn_report
 from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
+from lb.queries import turn_report
 from lb.queries.hold_inquiry import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST, NOT_WIDENED

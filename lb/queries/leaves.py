@@ -5,7 +5,7 @@ the renamed tag has already made the policy drain the servers (`lb.policy.rules`
 they have no request left. If no other server can take over, the response waits until one can or the query
 times out: in a rolling restart, the server that left just before is about to return.
 
-`lb.drain.drain_progress` judges the drain. This module translates its verdict into the query's responses.
+`lb.queries.drain_progress` judges the drain. This module translates its verdict into the query's responses.
 """
 
 import math
@@ -13,10 +13,10 @@ from collections.abc import Collection, Iterable
 
 from gossip.drain.hold_query import Report, Verdict
 from gossip.drain.protocol import ALONE, CUT, DRAINED, LAST, NOT_MINE, REASON_SEPARATOR, SERVING, names_of
-from lb.drain.drain_progress import NOT_DRAINED, DrainProgress
 from lb.policy.plan import Server
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import Servers
+from lb.queries.drain_progress import NOT_DRAINED, DrainProgress
 
 SUCCESSOR_TIME = 1.0
 """Seconds for which the only server of a backend waits for another one, which may have just been started."""

@@ -8,9 +8,9 @@ reached its command. No rule compares the clocks of two hosts.
 from collections.abc import Collection, Iterable, Iterator
 
 from gossip.drain.holds import Hold, Kind, Phase
-from lb.deploy.backend_hosts import ABSENT_TIME, backends_of, current_holds
 from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig
+from lb.queries.backend_hosts import ABSENT_TIME, backends_of, current_holds
 
 
 class SeenDeploy:

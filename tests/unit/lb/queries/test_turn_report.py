@@ -6,11 +6,11 @@ from hypothesis import strategies as st
 
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Kind, Phase
-from lb.deploy.backend_hosts import ABSENT_TIME, REBOOT_TIME, StoppedRelease
-from lb.deploy.seen_deploys import SeenDeploys
-from lb.deploy.turn_report import APPEAR_TIME, LASTING_TIME, PRIORITY_TIME, RECHECK_TIME
 from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
+from lb.queries.backend_hosts import ABSENT_TIME, REBOOT_TIME, StoppedRelease
+from lb.queries.seen_deploys import SeenDeploys
+from lb.queries.turn_report import APPEAR_TIME, LASTING_TIME, PRIORITY_TIME, RECHECK_TIME
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
 
 YES, QUEUED, PENDING, CANCELLED = Verdict.YES, Verdict.QUEUED, Verdict.PENDING, Verdict.CANCELLED

@@ -5,7 +5,7 @@ has *got worse* since its deploy: it is DOWN, has no server left, or fails reque
 before. Two kinds of new fault are not blamed on the release:
 
 - The hosts of the other releases have the fault too.
-- The release has served well for a while (`lb.deploy.release_history`), and no healthy host runs an older
+- The release has served well for a while (`lb.queries.release_history`), and no healthy host runs an older
   release.
 
 A release that has taken out ``max_unavailable`` hosts is *stopped*. This follows from the tags and from the
@@ -22,12 +22,12 @@ from typing import NamedTuple
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts, Confidence, is_clearly_worse
 from gossip.drain.holds import Hold, Kind, Phase
 from gossip.drain.turns import Condition
-from lb.deploy.release_history import OldFault, ReleaseHistory, ReleaseRecord
 from lb.policy.error_rate import MIN_ERRORS, WINDOW, ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.plan import PlanConfig, Server
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.view import ServerName, Servers, ServerView
+from lb.queries.release_history import OldFault, ReleaseHistory, ReleaseRecord
 
 ABSENT_TIME = 30.0
 """Seconds for which a deploy keeps its turn after its agent has left or failed. Then it counts as failed."""

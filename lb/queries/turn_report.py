@@ -2,8 +2,8 @@
 
 The first of these rules that applies decides:
 
-1. A deploy that is cancelled must end (`lb.deploy.seen_deploys`).
-2. A stopped release is rejected (`lb.deploy.backend_hosts`), unless it is a repair or the host already runs
+1. A deploy that is cancelled must end (`lb.queries.seen_deploys`).
+2. A stopped release is rejected (`lb.queries.backend_hosts`), unless it is a repair or the host already runs
    it. Only failed deploys stop a rollback, because a host with the older release may be down for any reason.
 3. A repair needs no turn.
 4. Any other host waits until fewer deploys are ahead than the limit allows. The deploys of unhealthy hosts go
@@ -23,9 +23,9 @@ from gossip.drain.hold_query import HoldRequest, Report, Verdict
 from gossip.drain.holds import Phase
 from gossip.drain.turns import Condition, Deploy, Turn, turn
 from gossip.phrases import listed
-from lb.deploy.backend_hosts import Backend, Host, Snapshot
-from lb.deploy.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 from lb.policy.view import ServerView
+from lb.queries.backend_hosts import Backend, Host, Snapshot
+from lb.queries.seen_deploys import SeenDeploy, SeenDeploys, failure_text
 
 APPEAR_TIME = 5.0
 """Seconds after the latest deploy has appeared in which the deploys of unhealthy hosts may still follow."""

@@ -5,10 +5,10 @@ import pytest
 from gossip.deploy.soak import Soak
 from gossip.drain.hold_query import Question, Verdict
 from gossip.drain.holds import Kind, Phase
-from lb.deploy.release_history import PROVING_TIME
 from lb.policy.error_rate import WINDOW
 from lb.policy.rotation import Cause
 from lb.policy.view import AttemptCounters
+from lb.queries.release_history import PROVING_TIME
 from tests.unit.lb.queries.harness import DOWN, MAINTENANCE, UP, WEB, Balancer
 
 V1, V2 = WEB | {"rel.web": "v1"}, WEB | {"rel.web": "v2"}

@@ -1,1 +1,0 @@
-"""Decides when the servers of a member are drained. No module here does I/O."""
