@@ -17,7 +17,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.sync.applier import DesiredConfig
 from lb.haproxy.sync.status import GRACE
-from lb.operator_drain.store import FullError
+from lb.peers.drain_store import FullError
 from lb.state_files.directory import SwapError
 from lb.status.command_results import (
     BalancerOutcome,
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from lb.haproxy.files.history import History, HistoryEntry
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.haproxy.sync.change_detector import ChangeDetector
-    from lb.operator_drain.replication import DrainReplication
-    from lb.operator_drain.store import DrainStore
+    from lb.peers.drain_replication import DrainReplication
+    from lb.peers.drain_store import DrainStore
     from lb.status.outcome import Outcomes
 
 log = logging.getLogger("lb")

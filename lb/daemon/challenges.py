@@ -19,7 +19,7 @@ from gossip.serf.queries import IncomingQuery
 from lb.certificates.automatic.orders import ChallengeError
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.sync.applier import ConfigApplier
-from lb.operator_drain.replication import peer_balancers, peer_query
+from lb.peers.drain_replication import peer_balancers, peer_query
 
 QUERY = "lb-challenge"
 MAX_CHALLENGES = 200

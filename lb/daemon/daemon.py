@@ -40,8 +40,8 @@ from lb.haproxy.process.outage_monitor import OutageMonitor
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers
 from lb.haproxy.sync.target import SyncTarget
-from lb.operator_drain.store import DrainStore, FullError
-from lb.peer_cache import read_peer_cache, seeds, update_peer_cache
+from lb.peers.cache import read_peer_cache, seeds, update_peer_cache
+from lb.peers.drain_store import DrainStore, FullError
 from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.state_files.directory import SwapError

@@ -33,8 +33,8 @@ from lb.haproxy.sync.freeze import read_freeze
 from lb.haproxy.sync.restore import restore_servers
 from lb.haproxy.sync.worker_record import read_record
 from lb.haproxy.takeover.take_over import read_carried, with_carried
-from lb.operator_drain.store import DrainStore
-from lb.peer_cache import read_peer_cache
+from lb.peers.cache import read_peer_cache
+from lb.peers.drain_store import DrainStore
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import ServerName
 

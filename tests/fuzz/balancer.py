@@ -25,8 +25,8 @@ from lb.haproxy.sync.server_diff import find_change
 from lb.haproxy.sync.worker_record import States, WorkerRecord
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried
-from lb.operator_drain.store import DrainRecord, decode_records
-from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
+from lb.peers.cache import PEER_CACHE_NAME, read_peer_cache
+from lb.peers.drain_store import DrainRecord, decode_records
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from gossip.agent import service
-from lb.peer_cache import read_peer_cache, seeds
+from lb.peers.cache import read_peer_cache, seeds
 from tests.integration.lb.run_harness import Balanced, agent_config, balancing, lb_config
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async

@@ -9,9 +9,9 @@ from lb.controller import Controller, DecisionTrigger
 from lb.embed import BalancerAdapter
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.operator_drain import replication
-from lb.operator_drain.replication import DONE, QUERY, DrainReplication
-from lb.operator_drain.store import DrainRecord, DrainStore, decode_records
+from lb.peers import drain_replication as replication
+from lb.peers.drain_replication import DONE, QUERY, DrainReplication
+from lb.peers.drain_store import DrainRecord, DrainStore, decode_records
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from tests.integration.agent.harness import eventually, join, running

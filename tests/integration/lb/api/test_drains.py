@@ -6,8 +6,8 @@ import pytest
 from gossip.errors import RemoteProtocolError
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.operator_drain import store
-from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
+from lb.peers import drain_store as store
+from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_records
 
 
 @pytest.fixture

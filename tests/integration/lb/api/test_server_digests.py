@@ -3,7 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lb.drift.digests import (
+from lb.haproxy.config.parsed_config import parse_config
+from lb.peers.drift_digests import (
     MAX_SEND_DELAY,
     RECHECK_INTERVAL,
     RESEND_INTERVAL,
@@ -12,7 +13,6 @@ from lb.drift.digests import (
     ServerDigests,
     list_digests,
 )
-from lb.haproxy.config.parsed_config import parse_config
 
 GRACE_PERIOD = 40.0
 OLD, NEW = b"old", b"new"

@@ -6,7 +6,7 @@ import pytest
 
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.wire.messages import Alive
-from lb.peer_cache import (
+from lb.peers.cache import (
     MAX_CACHED_PEERS,
     MAX_SEEDS,
     PEER_CACHE_NAME,

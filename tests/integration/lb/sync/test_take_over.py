@@ -20,7 +20,7 @@ from lb.haproxy.takeover.take_over import (
     read_carried,
     take_over,
 )
-from lb.peer_cache import PEER_CACHE_NAME, read_peer_cache
+from lb.peers.cache import PEER_CACHE_NAME, read_peer_cache
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import MAX_STATE_BYTES
 

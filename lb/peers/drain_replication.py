@@ -25,7 +25,7 @@ from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
-from lb.operator_drain.store import DrainRecord, DrainStore, FullError, decode_records
+from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files.directory import SwapError
 from lb.status.command_results import SEE_STATUS, CommandOutcome
 from lb.status.outcome import SETTLE_TIMEOUT

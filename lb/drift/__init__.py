@@ -1,1 +1,0 @@
-"""Detects load balancers whose server lists differ."""

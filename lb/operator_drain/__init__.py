@@ -1,1 +1,0 @@
-"""Drains that an operator sets with `gossip-lb drain`, stored and replicated to all load balancers."""
