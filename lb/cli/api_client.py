@@ -10,7 +10,7 @@ from typing import Any
 
 from gossip.cli.control_client import RequestRejectedError, request_control
 from gossip.errors import CommandFailedError, ConfigError
-from lb.locations import RELOAD_PATH, load_location
+from lb.settings.locations import RELOAD_PATH, load_location
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
@@ -51,6 +51,6 @@ def request_balancer(
 
 def _validate_settings(flags: dict[str, object], lb_config_file: Path | None) -> None:
     """Raise `ConfigError` for an invalid setting. A misspelt `config_path` would select the wrong socket."""
-    from lb.config_loader import load_haproxy_access  # this import costs more than a whole request
+    from lb.settings.loader import load_haproxy_access  # this import costs more than a whole request
 
     load_haproxy_access(flags, lb_config_file, os.environ)

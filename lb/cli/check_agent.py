@@ -12,8 +12,8 @@ from gossip.host_port import MAX_PORT
 from gossip.settings.locations import why_directory_is_unreadable
 from gossip.settings.merge import Merged
 from lb.cli.api_client import request_balancer
-from lb.config import LbConfig
-from lb.locations import RELOAD_PATH, find_settings_file
+from lb.settings.config import LbConfig
+from lb.settings.locations import RELOAD_PATH, find_settings_file
 from lb.site.verify import Finding
 
 

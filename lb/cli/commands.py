@@ -45,7 +45,7 @@ lb_config_option = click.option(
 
 def _socket_flags() -> Iterable[click.Parameter]:
     """Return the flag ``--config-path``. The control socket is in the directory of that file."""
-    from lb.locations import Location
+    from lb.settings.locations import Location
 
     return setting_flags(Location, prefix=ENVIRONMENT_PREFIX)
 
@@ -136,7 +136,7 @@ def reload(output_format: str, lb_config_file: Path | None, **flags: object) -> 
     from gossip.cli.rpc_options import connected
     from gossip.ipc.reload_bodies import ReloadResult
     from lb.cli.api_client import request_balancer
-    from lb.locations import RELOAD_PATH
+    from lb.settings.locations import RELOAD_PATH
 
     if path := os.environ.get(RPC_SOCKET):  # the unit's own process, whatever its flags and settings are now
         with connected(f"unix:{path}", "", doing="reloading") as client:

@@ -4,7 +4,7 @@ from gossip.cli.agent_help import CLUSTER_OPTIONS, OTHER_AGENT_OPTIONS
 from gossip.cli.help import UNLISTED, CommandTable, OptionGroups
 
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
-"""Repeated from `lb.config_loader`, which is too slow to import before ``run`` has started HAProxy."""
+"""Repeated from `lb.settings.loader`, which is too slow to import before ``run`` has started HAProxy."""
 
 COMMAND_TABLE: CommandTable = {
     "Run": {

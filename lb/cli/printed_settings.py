@@ -9,12 +9,12 @@ from gossip.errors import GossipError
 from gossip.settings.dump import explain
 from gossip.settings.merge import Merged
 from gossip.toml_writer import inline_text
-from lb.config import LbConfig
-from lb.config_loader import RENDER_ONLY
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.takeover.import_settings import import_settings
+from lb.settings.config import LbConfig
+from lb.settings.loader import RENDER_ONLY
 from lb.site.load import previewed_site
 from lb.site.mode import needs_take_over
 

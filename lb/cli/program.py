@@ -40,20 +40,20 @@ if TYPE_CHECKING:
 
 
 def _lb_flags(shown: Collection[str] | None = None) -> Iterable[click.Parameter]:
-    from lb.config import LbConfig
+    from lb.settings.config import LbConfig
 
     return setting_flags(LbConfig, prefix=ENVIRONMENT_PREFIX, shown=shown)
 
 
 def _all_flags() -> Iterable[click.Parameter]:
     from gossip.agent.config.settings import AgentConfig
-    from lb.config import LbConfig
+    from lb.settings.config import LbConfig
 
     return (*_lb_flags(), *setting_flags(AgentConfig, leave_out=LbConfig.__struct_fields__))
 
 
 def _lb_variables() -> Iterable[str]:
-    from lb.config import LbConfig
+    from lb.settings.config import LbConfig
 
     return variables_without_flag(LbConfig, ENVIRONMENT_PREFIX)
 
@@ -254,7 +254,7 @@ def _print_config(
     """Print the agent's and the load balancer's settings. Each part is a valid configuration file."""
     from gossip.agent.config.printed import explain_agent
     from lb.cli.printed_settings import explain_balancer
-    from lb.config_loader import (
+    from lb.settings.loader import (
         agent_file_sources,
         conflict_warnings,
         explained_agent_config,
@@ -276,8 +276,8 @@ def _print_config(
 def _adopt_unit_settings(flags: Mapping[str, object]) -> list[str]:
     """Use the settings of the installed service, unless `flags` name another load balancer. Return notes."""
     from gossip.agent.config.unit_view import adopt_unit_settings
-    from lb.config import DEBIAN_MASTER_SOCKET
-    from lb.config_loader import UNIT_MASTER_SOCKET
+    from lb.settings.config import DEBIAN_MASTER_SOCKET
+    from lb.settings.loader import UNIT_MASTER_SOCKET
 
     if flags.get("config_path"):
         return []
@@ -286,7 +286,7 @@ def _adopt_unit_settings(flags: Mapping[str, object]) -> list[str]:
 
 def _split(flags: dict[str, object]) -> tuple[dict[str, object], dict[str, object]]:
     """Split the flags into the agent's flags and the load balancer's flags."""
-    from lb.config import LbConfig
+    from lb.settings.config import LbConfig
 
     lb_keys = set(LbConfig.__struct_fields__)
     return (

@@ -27,12 +27,12 @@ from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE
 from gossip.agent.tasks.signals import surviving_early_reloads
 from gossip.errors import ConfigError, GossipError
 from gossip.escape import one_line
-from lb.config_loader import Settings, load_haproxy_access, load_settings
 from lb.daemon.daemon import open_daemon
 from lb.daemon.fast_start import digest_settings
 from lb.daemon.reloads import SettingsSource
 from lb.daemon.supervision import make_supervisor, stop_haproxy
 from lb.haproxy.api.client import HAProxy
+from lb.settings.loader import Settings, load_haproxy_access, load_settings
 from lb.state_files.lock import DirectoryLock
 
 log = logging.getLogger("lb")

@@ -4,9 +4,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from gossip.errors import ConfigError
-from lb.config_loader import load_haproxy_access
 from lb.haproxy.config.managed_block import has_managed_block, unmark_blocks
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
+from lb.settings.loader import load_haproxy_access
 
 DONE, NO_MARKERS = 0, 1
 

@@ -16,7 +16,6 @@ from gossip.agent.tasks.reload import Accept, changed_keys
 from gossip.errors import ConfigError, GossipError
 from gossip.ipc.reload_bodies import ReloadResult
 from gossip.safe_read import read_bounded
-from lb.config import LbConfig
 from lb.controller import Controller
 from lb.file_watch import is_being_written
 from lb.haproxy.balancer import HAProxyBalancer
@@ -33,6 +32,7 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.policy.decision import PlanStep
 from lb.policy.health import Health
 from lb.policy.plan import Plan
+from lb.settings.config import LbConfig
 from lb.site.load import find_files, load_site
 from lb.site.mode import SiteMode
 from lb.site.model import Site

@@ -17,7 +17,6 @@ from gossip.agent import service
 from gossip.agent.agent import BackgroundTask
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
-from lb.config_loader import Settings
 from lb.controller import Controller, DecisionTrigger
 from lb.daemon.automatic_certificates import AutomaticCertificates
 from lb.daemon.control_plane import ControlPlane, Core
@@ -42,6 +41,7 @@ from lb.haproxy.sync.restore import RestoredServers
 from lb.haproxy.sync.target import SyncTarget
 from lb.peers.cache import read_peer_cache, seeds, update_peer_cache
 from lb.peers.drain_store import DrainStore, FullError
+from lb.settings.loader import Settings
 from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.state_files.directory import SwapError

@@ -24,14 +24,14 @@ from msgspec import Struct
 from gossip.atomic_file import WRITE_PERMISSION_BITS
 from gossip.errors import ConfigError, GossipError
 from gossip.safe_read import read_bounded
-from lb.config_loader import UNIT_MASTER_SOCKET, load_haproxy_access
 from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.process.discovery import ProcessRecord
 from lb.haproxy.process.supervisor import DEFAULT_STOP_TIMEOUT, Supervisor
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
-from lb.locations import ENVIRONMENT_PREFIX, find_settings_file, load_location
+from lb.settings.loader import UNIT_MASTER_SOCKET, load_haproxy_access
+from lb.settings.locations import ENVIRONMENT_PREFIX, find_settings_file, load_location
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.lock import DirectoryLock
 from lb.state_files.state_file import StateFile

@@ -21,10 +21,10 @@ from gossip.ipc.overview_bodies import as_json_object
 from gossip.ipc.reload_bodies import ReloadResult
 from gossip.settings.locations import check_not_removed
 from lb.api.commands import wait_until_applied
-from lb.config_loader import Settings
 from lb.daemon.current_site import CurrentSite
 from lb.haproxy.sync.applier import ConfigApplier
-from lb.locations import RELOAD_PATH
+from lb.settings.loader import Settings
+from lb.settings.locations import RELOAD_PATH
 from lb.site.reload import reloaded_settings
 
 log = logging.getLogger("lb")

@@ -5,8 +5,6 @@ import os
 
 from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
-from lb.config import LbConfig
-from lb.config_loader import Settings, backends_by_service
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.bind import listeners
@@ -19,6 +17,8 @@ from lb.haproxy.process.inspection import files_read_by
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.takeover.take_over import take_over
 from lb.policy.plan import make_plan
+from lb.settings.config import LbConfig
+from lb.settings.loader import Settings, backends_by_service
 from lb.site.load import load_site
 from lb.site.lost_lines import lost_frontends
 from lb.site.mode import SiteMode

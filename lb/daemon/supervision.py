@@ -6,13 +6,13 @@ from pathlib import Path
 
 import trio
 
-from lb.config import LbConfig
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worker
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
+from lb.settings.config import LbConfig
 
 
 async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:

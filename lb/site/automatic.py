@@ -10,7 +10,7 @@ from gossip.safe_read import read_bounded
 from lb.certificates.automatic.settings import public_hosts
 from lb.certificates.automatic.storage import Storage
 from lb.certificates.store import Automatic
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 
 MAX_CA_FILE_BYTES = 4 * 1024 * 1024
 _MOUNTS = Path("/proc/self/mountinfo")

@@ -14,7 +14,6 @@ import msgspec
 
 from gossip.errors import ConfigError
 from gossip.host_port import host_port
-from lb.config import LbConfig
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
@@ -30,6 +29,7 @@ from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer
 from lb.haproxy.render.routes import routed_hosts
 from lb.haproxy.takeover.import_settings import Carried
+from lb.settings.config import LbConfig
 
 MAX_CONCURRENT_TRIALS = 16
 """Backends whose health checks are tried at the same time. A dead host delays a trial by seconds."""

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
-from lb.config import LbConfig
 from lb.embed import with_agent_listeners
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
@@ -25,6 +24,7 @@ from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
+from lb.settings.config import LbConfig
 from lb.site.automatic import automatic_source, check_automatic
 from lb.site.host_facts import make_renderer
 from lb.site.https_files import HttpsFiles

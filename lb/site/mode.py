@@ -3,11 +3,11 @@
 from enum import Enum, auto
 
 from gossip.errors import ConfigError
-from lb.config import LbConfig
 from lb.haproxy.config.managed_block import has_managed_block
 from lb.haproxy.files.config_file import GOOD_NAME
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.takeover.take_over import rejection_message
+from lb.settings.config import LbConfig
 
 
 class SiteMode(Enum):

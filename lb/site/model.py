@@ -5,10 +5,10 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lb.config import LbConfig
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.policy.plan import PlanConfig
+from lb.settings.config import LbConfig
 from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
 

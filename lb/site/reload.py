@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from gossip.agent.tasks.reload import changed_keys
 from gossip.errors import ConfigError
 from gossip.settings.setting import live_settings
-from lb.config import LbConfig
 from lb.haproxy.render.renderer import Renderer
+from lb.settings.config import LbConfig
 from lb.site.model import Site
 
 LIVE_SETTINGS = live_settings(LbConfig)

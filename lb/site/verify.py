@@ -15,7 +15,6 @@ from typing import NamedTuple
 from gossip.errors import ConfigError, GossipError
 from gossip.escape import one_line
 from lb.certificates.automatic.storage import STORAGE_NAME
-from lb.config import LbConfig
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
 from lb.haproxy.process.inspection import shares_network_namespace
@@ -25,6 +24,7 @@ from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.template_check import check_template
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import Plan, make_plan
+from lb.settings.config import LbConfig
 from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
 from lb.site.model import Site

@@ -123,7 +123,7 @@ def _parameter(each: click.Parameter) -> dict[str, object]:
 def settings() -> dict[str, object]:
     """Return the settings of the agent and of the balancer, and all other variables of the environment."""
     from gossip.agent.config import AgentConfig
-    from lb.config import LbConfig
+    from lb.settings.config import LbConfig
 
     return {
         "agent": _settings(AgentConfig, "GOSSIP_"),
@@ -485,7 +485,7 @@ def balancer() -> dict[str, object]:
 
     with TemporaryDirectory() as folder, Site(Path(folder)) as site:
         lb = site.add_balancer(flags={"profile": "local", "min-reload-interval": "0.5s"})
-        file = f"--config-path={lb.config}"
+        file = f"--config-path={lb.settings.config}"
         site.add_hosts(2, {"service": None, "tag": ["role=backend", "port=8000"]}, application=STATIC)
         site.wait_until_idle()
         eventually(lambda: balancer_here("status", file)[0] == 0, TIMEOUT, "the balancer at rest")

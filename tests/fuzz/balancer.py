@@ -5,7 +5,6 @@ from contextlib import suppress
 import msgspec
 
 from gossip.errors import ConfigError, RemoteProtocolError
-from lb.config_loader import load_lb_config
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import parse_processes
@@ -28,6 +27,7 @@ from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried
 from lb.peers.cache import PEER_CACHE_NAME, read_peer_cache
 from lb.peers.drain_store import DrainRecord, decode_records
 from lb.policy.plan import Backend, Plan, PlanConfig, Server
+from lb.settings.loader import load_lb_config
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 from tests.fuzz.agent import folder, written

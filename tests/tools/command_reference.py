@@ -15,7 +15,7 @@ from gossip.cli.settings_flags import SettingsCommand
 from gossip.settings.setting import settings_of
 from lb.cli.commands import NOT_REACHED
 from lb.cli.program import cli as gossip_lb
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "commands.md"
 PROGRAMS = {"gossip": gossip, "gossip-lb": gossip_lb}

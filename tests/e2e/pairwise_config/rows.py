@@ -12,9 +12,9 @@ from tempfile import TemporaryDirectory
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
-from lb.config import LbConfig
-from lb.config_loader import explained_agent_config, load_lb_config
 from lb.haproxy.files.origin import FileOnDisk
+from lb.settings.config import LbConfig
+from lb.settings.loader import explained_agent_config, load_lb_config
 from lb.site.load import load_site
 from tests.e2e.pairwise_config.covering import Row, covering_rows
 from tests.e2e.pairwise_config.program import Settings, filled, write_files

@@ -11,7 +11,7 @@ from gossip.cli.commands import cli as gossip
 from gossip.cli.settings_flags import OBSOLETE_SETTINGS
 from gossip.settings.setting import settings_of
 from lb.cli.program import cli as gossip_lb
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 from tests.compat.surface import every_command
 from tests.integration.cli.programs import PROGRAMS
 

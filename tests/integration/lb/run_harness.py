@@ -10,8 +10,6 @@ from gossip.agent import service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.ipc.reload_bodies import ReloadResult
-from lb.config import LbConfig
-from lb.config_loader import DEFAULT_TAGS, Settings, load_lb_config
 from lb.daemon.daemon import Daemon, open_daemon
 from lb.daemon.reloads import SettingsSource
 from lb.daemon.startup import open_site
@@ -20,6 +18,8 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.config_file import ConfigFile
+from lb.settings.config import LbConfig
+from lb.settings.loader import DEFAULT_TAGS, Settings, load_lb_config
 from tests.support import profile
 from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, HAProxySite
 from tests.support.waiting import eventually_async

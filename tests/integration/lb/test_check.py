@@ -6,10 +6,10 @@ import socket
 import pytest
 
 from lb.cli import run as gossip_lb
-from lb.config_loader import load_lb_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.renderer import default_template
+from lb.settings.loader import load_lb_config
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 

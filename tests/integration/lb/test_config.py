@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.config import LbConfig
-from lb.config_loader import load_lb_config
 from lb.haproxy.render.renderer import MAX_SOCKET_PATH
+from lb.settings.config import LbConfig
+from lb.settings.loader import load_lb_config
 
 
 def load(text: str = "", tmp_path: Path | None = None, environ=None, **flags: object) -> LbConfig:

@@ -11,7 +11,7 @@ import pytest
 from gossip.agent.config.sources import load_config
 from gossip.agent.config.unit_view import parse_environment_file
 from gossip.errors import ConfigError
-from lb.config_loader import explained_agent_config, lb_warnings, load_lb_config
+from lb.settings.loader import explained_agent_config, lb_warnings, load_lb_config
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from gossip.agent.config.sources import load_config
-from lb.config_loader import load_lb_config
+from lb.settings.loader import load_lb_config
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.system

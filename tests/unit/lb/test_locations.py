@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 
 from lb.cli import main
-from lb.config_loader import load_lb_config
-from lb.locations import load_location
+from lb.settings.loader import load_lb_config
+from lb.settings.locations import load_location
 
 
 @pytest.mark.parametrize(
@@ -33,4 +33,4 @@ def test_a_misspelt_setting_is_reported_instead_of_a_missing_socket(tmp_path, ca
 def test_the_status_command_imports_neither_the_daemon_nor_its_libraries():
     code = "import sys, lb.cli.program, lb.cli.api_client, lb.cli.format_status; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
-    assert {"trio", "jinja2", "lb.config"}.isdisjoint(modules)
+    assert {"trio", "jinja2", "lb.settings.config"}.isdisjoint(modules)

@@ -11,9 +11,9 @@ from gossip.agent.config.sources import load_config, validate_config
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from gossip.toml_writer import toml_text
-from lb.config import LbConfig
-from lb.config_loader import load_lb_config
 from lb.haproxy.render.renderer import RenderConfig
+from lb.settings.config import LbConfig
+from lb.settings.loader import load_lb_config
 
 AGENT, BALANCER = settings_of(AgentConfig), settings_of(LbConfig)
 LB_KEYS = (*BALANCER, *(f"haproxy.{name}" for name in RenderConfig.__struct_fields__))

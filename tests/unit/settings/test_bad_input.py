@@ -8,7 +8,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.cli.main import run as gossip
 from gossip.settings.setting import Serf, settings_of
 from lb.cli import run as gossip_lb
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 
 AGENT, BALANCER = settings_of(AgentConfig), settings_of(LbConfig)
 PLACES = {

@@ -6,8 +6,8 @@ from gossip.agent.config.sources import load_config
 from gossip.cli.main import run as run_gossip
 from gossip.errors import ConfigError
 from lb.cli import run as run_lb
-from lb.config_loader import conflict_warnings, load_lb_config
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
+from lb.settings.loader import conflict_warnings, load_lb_config
 
 TLS_FRONTEND = '[[lb.haproxy.frontends]]\nbinds = [":80", ":443 ssl crt /etc/site.pem"]\n'
 

@@ -10,7 +10,7 @@ from gossip.agent.config.sources import explained_config, load_config
 from gossip.settings.dump import explain
 from gossip.settings.duration import duration_text, parse_duration
 from gossip.settings.lenient import bare
-from lb.config_loader import explained_lb_config, load_lb_config
+from lb.settings.loader import explained_lb_config, load_lb_config
 
 QUOTES = "\"'`“”„«»\u2018\u2019"
 SECRET = base64.b64encode(bytes(range(32))).decode()

@@ -10,8 +10,8 @@ from gossip.errors import ConfigError
 from gossip.settings.merge import merge
 from gossip.settings.setting import settings_of
 from gossip.settings.source import environment_source, flag_source, toml_source
-from lb.config import LbConfig
-from lb.config_loader import load_lb_config
+from lb.settings.config import LbConfig
+from lb.settings.loader import load_lb_config
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 PREFIXES = {AgentConfig: "GOSSIP_", LbConfig: "GOSSIP_LB_"}

@@ -7,7 +7,7 @@ import pytest
 from gossip.agent.config.sources import load_config
 from gossip.agent.state.key_file import read_key_file
 from gossip.cli.main import run
-from lb.config_loader import load_lb_config
+from lb.settings.loader import load_lb_config
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 

@@ -9,7 +9,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.cli.settings_flags import setting_flags
 from gossip.settings.setting import Serf, live_settings, settings_of
 from lb.cli.program import cli
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 
 BOTH = [*settings_of(AgentConfig).values(), *settings_of(LbConfig).values()]
 

@@ -8,7 +8,7 @@ from gossip.agent.config.sources import load_config
 from gossip.errors import ConfigError
 from gossip.settings.lenient import bare
 from gossip.toml_writer import toml_text
-from lb.config_loader import load_lb_config
+from lb.settings.loader import load_lb_config
 
 AGENT = {
     "GOSSIP_NODE_NAME": "web-1",

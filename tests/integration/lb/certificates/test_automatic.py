@@ -11,9 +11,9 @@ from lb.certificates.automatic.scheduler import Issued, Record
 from lb.certificates.automatic.settings import public_hosts
 from lb.certificates.automatic.storage import Storage, StorageError
 from lb.certificates.store import Automatic, CertificateStore
-from lb.config_loader import conflict_warnings, load_lb_config
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
+from lb.settings.loader import conflict_warnings, load_lb_config
 from lb.site.automatic import is_on_volume
 from lb.site.load import load_site
 from tests.support.certificates import ROOT_CA, authority, issue

@@ -15,8 +15,8 @@ from lb.certificates import copies, layouts
 from lb.certificates import store as store_module
 from lb.certificates.acme import acme_thumbprint
 from lb.certificates.store import PROBLEM_DELAY, RESCAN_INTERVAL, CertificateSet, CertificateStore
-from lb.config import LbConfig
 from lb.haproxy.render.https import HttpsSettings
+from lb.settings.config import LbConfig
 from lb.site import https_files
 from lb.site.https_files import HttpsFiles
 from lb.site.verify import check_certificates

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from lb.config import LbConfig
 from lb.haproxy.process.validate import MAX_OUTPUT_BYTES, MAX_REASON_LENGTH, WITHOUT_SYSTEM_CAS, Validator
+from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
 from tests.support.waiting import eventually
@@ -91,7 +91,7 @@ int main(int c, char **v) { setresgid(0, 0, 0); setresuid(0, 0, 0); execvp(v[1],
 CHECK_AS_NOBODY = """
 import os, sys
 from pathlib import Path
-from lb.config import LbConfig
+from lb.settings.config import LbConfig
 from lb.haproxy.process.validate import WITHOUT_SYSTEM_CAS, Validator
 os.setresgid(65534, 65534, 65534); os.setresuid(65534, 65534, 65534)
 validator = Validator(tuple(sys.argv[3:]), float(sys.argv[2]), lambda: Path("/"))

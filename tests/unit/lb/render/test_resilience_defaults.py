@@ -2,7 +2,6 @@
 
 import pytest
 
-from lb.config import LbConfig
 from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
@@ -10,6 +9,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import RenderConfig, Renderer
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
+from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from lb.config_loader import load_lb_config
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import MAX_PARENT_SEGMENTS, MAX_PATH
 from lb.policy.plan import make_plan
+from lb.settings.loader import load_lb_config
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
 

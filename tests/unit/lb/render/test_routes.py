@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
-from lb.config_loader import load_lb_config
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template, with_routes
 from lb.haproxy.render.routes import (
@@ -24,6 +23,7 @@ from lb.haproxy.render.routes import (
 )
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import MemberFact, plan_members
+from lb.settings.loader import load_lb_config
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 
 CONDITION = re.compile(

@@ -8,8 +8,6 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from lb.config import LbConfig
-from lb.config_loader import conflict_warnings, load_lb_config
 from lb.haproxy.config.bind import Listener
 from lb.haproxy.config.ipv6 import why_no_ipv6
 from lb.haproxy.config.pages import MAX_PAGE_BYTES, page_arguments
@@ -29,6 +27,8 @@ from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer, defaul
 from lb.haproxy.render.template_check import sample
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import Registration, make_plan
+from lb.settings.config import LbConfig
+from lb.settings.loader import conflict_warnings, load_lb_config
 from lb.site.load import load_site
 
 USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"

@@ -1,7 +1,7 @@
 """Finds the load balancer's settings file, its haproxy.cfg and its control socket.
 
 Monitoring runs ``gossip-lb status`` often, and that command needs no other setting. This module must
-therefore not import `lb.config`, which imports most of the load balancer.
+therefore not import `lb.settings.config`, which imports most of the load balancer.
 """
 
 import os

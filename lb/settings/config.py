@@ -1,7 +1,7 @@
 """The load balancer's settings, each with its type, default, flag, limits and help text.
 
 The settings of the embedded agent are in `gossip.agent.config.settings`. The values for the template are in
-the table ``[lb.haproxy]``. `lb.config_loader` loads and validates the settings.
+the table ``[lb.haproxy]``. `lb.settings.loader` loads and validates the settings.
 """
 
 import re
@@ -39,11 +39,11 @@ from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import read_carried, with_carried
-from lb.locations import Location
 from lb.peers.cache import PEER_CACHE_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.policy.validation import parse_networks
+from lb.settings.locations import Location
 
 SETTLE = SettleConfig()
 APPLIER_DEFAULTS = ApplierSettings()

@@ -27,7 +27,6 @@ from gossip.settings.source import (
     setting_of_key,
     table_source,
 )
-from lb.config import TEMPLATE_SETTINGS, LbConfig
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
 from lb.haproxy.render.renderer import (
     MAX_SOCKET_PATH,
@@ -37,7 +36,8 @@ from lb.haproxy.render.renderer import (
     check_backends,
 )
 from lb.haproxy.render.routes import ALL, backends_of
-from lb.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
+from lb.settings.config import TEMPLATE_SETTINGS, LbConfig
+from lb.settings.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
 
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""

@@ -1,0 +1,1 @@
+"""What the operator has written: the load balancer's settings, and where they are read from."""
