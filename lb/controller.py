@@ -21,7 +21,6 @@ from gossip.phrases import listed
 from gossip.serf.effects import Effect
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
-from lb.offload import offload
 from lb.policy.decision import Change, PlanStep, PolicyPhase
 from lb.policy.dry_run import Forecast
 from lb.policy.health import Health, HealthByServer
@@ -34,7 +33,8 @@ from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.updates import BalancerUpdates, Drain
 from lb.policy.view import Servers
-from lb.probes import MAX_CONNECTS, find_accepting
+from lb.system.offload import offload
+from lb.system.probes import MAX_CONNECTS, find_accepting
 
 MAX_REASON_CHANGES = 5
 EVENTS_PER_CHUNK = 2

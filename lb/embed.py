@@ -22,16 +22,16 @@ from gossip.errors import ConfigError, LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
-from lb.local_addresses import local_addresses
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, PlanConfig, Server
 from lb.policy.server_set import SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
-from lb.probes import find_refusing
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.responder import DrainResponder
+from lb.system.local_addresses import local_addresses
+from lb.system.probes import find_refusing
 
 log = logging.getLogger("lb")
 

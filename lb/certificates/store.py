@@ -31,7 +31,7 @@ from lb.certificates.layouts import Listing, list_files
 from lb.certificates.pairing import Inventory, pair_up
 from lb.certificates.pem import KeyPair
 from lb.certificates.selection import Certificate, CertificateSet, Trust, defect, format_time, keep, select
-from lb.file_watch import WatchedFiles, stamps_of
+from lb.system.file_watch import WatchedFiles, stamps_of
 
 __all__ = ["Automatic", "Certificate", "CertificateSet", "CertificateStore"]
 

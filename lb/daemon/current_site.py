@@ -17,7 +17,6 @@ from gossip.errors import ConfigError, GossipError
 from gossip.ipc.reload_bodies import ReloadResult
 from gossip.safe_read import read_bounded
 from lb.controller import Controller
-from lb.file_watch import is_being_written
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
@@ -38,6 +37,7 @@ from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.site.reload import interim_settings, reloaded_settings
 from lb.site.verify import STOP_A_RELOAD, Candidate, render_candidate, require
+from lb.system.file_watch import is_being_written
 
 log = logging.getLogger("lb")
 

@@ -19,12 +19,12 @@ import trio
 
 from gossip.errors import GossipError
 from lb.daemon.current_site import CurrentSite
-from lb.file_watch import WatchedFiles, is_being_written, stamps_of
 from lb.haproxy.process.inspection import running_master
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.site.https_files import HttpsFiles
 from lb.site.model import Site
+from lb.system.file_watch import WatchedFiles, is_being_written, stamps_of
 
 log = logging.getLogger("lb")
 

@@ -19,12 +19,12 @@ from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig, RenderError
 from lb.haproxy.sync.target import SyncTarget
-from lb.offload import offload
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
 from lb.policy.plan import Plan, Server
 from lb.policy.view import ServerName, Servers, ServerView, Traffic, WorkerView
+from lb.system.offload import offload
 
 log = logging.getLogger("lb")
 

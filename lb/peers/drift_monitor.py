@@ -21,9 +21,9 @@ from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
 from gossip.settings.duration import Seconds
-from lb.offload import offload
 from lb.peers.drain_replication import peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
+from lb.system.offload import offload
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence

@@ -23,8 +23,8 @@ from lb.certificates.acme import account_paths, acme_thumbprint, find_account_th
 from lb.certificates.copies import Copies
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
 from lb.certificates.store import Automatic, Certificate, CertificateSet, CertificateStore
-from lb.file_watch import WatchedFiles, stamps_of
 from lb.haproxy.render.https import Https, HttpsSettings
+from lb.system.file_watch import WatchedFiles, stamps_of
 
 log = logging.getLogger("lb")
 

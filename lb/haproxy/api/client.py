@@ -35,8 +35,8 @@ from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.offload import offload
 from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
+from lb.system.offload import offload
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""

@@ -27,9 +27,9 @@ from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import parse_identity
-from lb.offload import offload
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import ServerName, WorkerView
+from lb.system.offload import offload
 
 IDLE_INTERVAL = 1.0
 """Seconds between two polls for a task that needs a view only if something has happened."""

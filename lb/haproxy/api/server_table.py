@@ -27,9 +27,9 @@ from lb.haproxy.api.servers_state import (
     parse_fields,
 )
 from lb.haproxy.config.parser import ServerAddress, canonical_host
-from lb.offload import offload, servers_in
 from lb.policy.validation import is_safe_name
 from lb.policy.view import ServerName, WorkerIdentity
+from lb.system.offload import offload, servers_in
 
 COMMAND = "show servers state"
 TABLE_TIMEOUT = 5.0

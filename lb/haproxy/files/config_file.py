@@ -24,12 +24,12 @@ from time import gmtime, strftime
 
 from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
-from lb.file_watch import is_being_written
 from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
 from lb.haproxy.files.permissions import copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
+from lb.system.file_watch import is_being_written
 
 log = logging.getLogger("lb")
 

@@ -64,8 +64,8 @@ from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
-from lb.offload import offload
 from lb.state_files.directory import SwapError
+from lb.system.offload import offload
 
 __all__ = ["ApplierSettings", "ConfigApplier", "DesiredConfig", "RenderError"]
 

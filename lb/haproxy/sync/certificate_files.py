@@ -22,7 +22,6 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
 from lb.certificates.pem import is_truncated
-from lb.file_watch import Stamps, WatchedFiles, stamps_of
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.config.certificate_paths import (
@@ -37,6 +36,7 @@ from lb.haproxy.process.inspection import environment, files_read_by, working_di
 from lb.haproxy.sync.worker_record import START_MARGIN, started_after_change
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
+from lb.system.file_watch import Stamps, WatchedFiles, stamps_of
 
 log = logging.getLogger("lb")
 

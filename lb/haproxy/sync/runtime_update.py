@@ -29,8 +29,8 @@ from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.running_config import RunningConfig
 from lb.haproxy.sync.server_diff import find_change, with_servers_of
-from lb.offload import offload
 from lb.policy.view import ServerName, WorkerIdentity
+from lb.system.offload import offload
 
 log = logging.getLogger("lb.deploy.runtime_path")  # the released name
 

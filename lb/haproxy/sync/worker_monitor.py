@@ -20,8 +20,8 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.observer import IDLE_INTERVAL
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.sync.admin_states import AdminStates
-from lb.offload import offload
 from lb.policy.view import ServerName, Servers, WorkerIdentity
+from lb.system.offload import offload
 
 log = logging.getLogger("lb.deploy.deployer")  # the released name
 

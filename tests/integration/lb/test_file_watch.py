@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.file_watch import SAFETY_INTERVAL, FileWatch, WatchedFiles, stamps_of
+from lb.system.file_watch import SAFETY_INTERVAL, FileWatch, WatchedFiles, stamps_of
 
 pytestmark = pytest.mark.trio
 

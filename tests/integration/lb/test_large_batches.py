@@ -10,9 +10,9 @@ from gossip.wire.messages import Alive
 from lb import controller as controller_module
 from lb.controller import EVENTS_PER_CHUNK, Controller, DecisionTrigger
 from lb.embed import BalancerAdapter
-from lb.offload import MAX_INLINE_SERVERS
 from lb.policy.plan import Plan, PlanConfig
 from lb.policy.server_set import SettleConfig
+from lb.system.offload import MAX_INLINE_SERVERS
 from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import eventually_async

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lb import local_addresses as module
-from lb.local_addresses import local_addresses
+from lb.system.local_addresses import local_addresses
 
 FIB = """Main:
   +-- 0.0.0.0/0 3 0 4

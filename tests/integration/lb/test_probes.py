@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from lb.probes import MAX_CONNECTS, find_accepting, find_refusing
+from lb.system.probes import MAX_CONNECTS, find_accepting, find_refusing
 from tests.support.real_haproxy import HOST, free_port, web_servers
 from tests.support.waiting import TIMEOUT
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.trio
 def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep a stall on a busy machine from cancelling the probes."""
     for name in ("ACCEPT_TIMEOUT", "REFUSAL_TIMEOUT"):
-        monkeypatch.setattr(f"lb.probes.{name}", 60.0)
+        monkeypatch.setattr(f"lb.system.probes.{name}", 60.0)
 
 
 async def test_listeners_are_found_and_closed_ports_are_not() -> None:
@@ -45,7 +45,7 @@ async def test_socket_creation_error_counts_as_neither_accepted_nor_refused() ->
 
 @pytest.fixture(autouse=True)
 def _long_refusal_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lb.probes.REFUSAL_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr("lb.system.probes.REFUSAL_TIMEOUT", TIMEOUT)
 
 
 async def test_closed_ports_refuse_and_listeners_do_not() -> None:
@@ -55,7 +55,7 @@ async def test_closed_ports_refuse_and_listeners_do_not() -> None:
 
 
 async def test_unresponsive_address_does_not_count_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lb.probes.REFUSAL_TIMEOUT", 0.1)  # this timeout is meant to expire
+    monkeypatch.setattr("lb.system.probes.REFUSAL_TIMEOUT", 0.1)  # this timeout is meant to expire
     with socket.create_server((HOST, 0), backlog=0) as full:
         address = full.getsockname()
         with socket.create_connection(address):  # the queue is full: the kernel drops further attempts

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from lb.probes import MAX_CONCURRENT_PROBES, find_unresponsive
+from lb.system.probes import MAX_CONCURRENT_PROBES, find_unresponsive
 from tests.support.real_haproxy import HOST, free_port, web_servers
 
 pytestmark = pytest.mark.trio
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.trio
 async def test_response_or_refusal_is_responsive_but_an_accepted_connection_is_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("lb.probes.RESPONSE_TIMEOUT", 4.0)  # longer than a stall
+    monkeypatch.setattr("lb.system.probes.RESPONSE_TIMEOUT", 4.0)  # longer than a stall
     async with web_servers("a") as ports:
         with socket.create_server((HOST, 0)) as frozen:
             place = frozen.getsockname()

@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from lb.file_watch import stamps_of
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync import certificate_files
 from lb.haproxy.sync.applier import ConfigApplier
+from lb.system.file_watch import stamps_of
 from tests.integration.lb.log_events import messages, reasons
 from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.sync.applier_harness import applying, desired

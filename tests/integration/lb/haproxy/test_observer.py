@@ -32,7 +32,7 @@ SETTLED = 2 * QUIET_TIME + IDLE_INTERVAL / 2
 @pytest.fixture(autouse=True)
 def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Compute in the event loop, because the virtual clock jumps ahead while a thread works."""
-    monkeypatch.setattr("lb.offload.MAX_INLINE_SERVERS", math.inf)
+    monkeypatch.setattr("lb.system.offload.MAX_INLINE_SERVERS", math.inf)
 
 
 class Worker:

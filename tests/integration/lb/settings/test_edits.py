@@ -7,10 +7,10 @@ import trio
 
 from gossip.errors import ConfigError
 from lb.cli import run as gossip_lb
-from lb.file_watch import is_being_written
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.settings.loader import DEFAULT_TAGS, load_lb_config
 from lb.settings.locations import load_location
+from lb.system.file_watch import is_being_written
 from tests.integration.lb.check_harness import failures
 from tests.integration.lb.log_events import reasons
 from tests.integration.lb.run_harness import balancing, lb_config, prepare

@@ -1,8 +1,8 @@
 """The digest that decides whether HAProxy must reload its certificates."""
 
 from gossip.safe_read import MAX_FILE_BYTES
-from lb.file_watch import stamps_of
 from lb.haproxy.sync.certificate_files import _digest
+from lb.system.file_watch import stamps_of
 
 
 def digest_after_writing(path, content):

@@ -1,0 +1,1 @@
+"""Small helpers for files, sockets and threads. They know nothing about members or HAProxy."""
