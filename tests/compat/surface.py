@@ -485,7 +485,7 @@ def balancer() -> dict[str, object]:
 
     with TemporaryDirectory() as folder, Site(Path(folder)) as site:
         lb = site.add_balancer(flags={"profile": "local", "min-reload-interval": "0.5s"})
-        file = f"--config-path={lb.settings.config}"
+        file = f"--config-path={lb.config}"
         site.add_hosts(2, {"service": None, "tag": ["role=backend", "port=8000"]}, application=STATIC)
         site.wait_until_idle()
         eventually(lambda: balancer_here("status", file)[0] == 0, TIMEOUT, "the balancer at rest")

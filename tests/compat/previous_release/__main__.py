@@ -35,6 +35,12 @@ NOT_RUN = (
     "tests/integration/cli/test_serf_compatibility.py::test_every_ipc_command_has_a_row",
 )
 """These tests check that a manual is up to date. `missing_files` checks the links to the users' files."""
+MOVED_MODULES = {
+    "lb.config": "lb.settings.config",
+    "lb.config_loader": "lb.settings.loader",
+    "lb.drift.digests": "lb.peers.drift_digests",
+}
+"""The private modules that the release's tests import, and their present names. No manual names them."""
 REFERENCE_SITE = "tests/e2e/containers/test_reference_site.py"
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
 FULL_RUN = (
@@ -63,6 +69,10 @@ def build_tree(release: str) -> None:
         (TREE / name).symlink_to(ROOT / name)
     for name in ("expected_differences.py", "differences.toml"):
         shutil.copy(HERE / name, TREE)
+    for old, new in MOVED_MODULES.items():
+        alias = TREE.joinpath(*old.split(".")).with_suffix(".py")
+        alias.parent.mkdir(exist_ok=True)
+        alias.write_text(f"import sys\n\nimport {new}\n\nsys.modules[__name__] = {new}\n")
 
 
 def missing_files(release: str) -> list[str]:

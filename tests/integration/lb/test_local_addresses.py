@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from lb import local_addresses as module
+from lb.system import local_addresses as module
 from lb.system.local_addresses import local_addresses
 
 FIB = """Main:

@@ -12,7 +12,7 @@ QUICK_TO_ASK = (
     sys.executable,
     "-c",
     "import sys\n"
-    "from lb.drift import digests\n"
+    "from lb.peers import drift_digests as digests\n"
     "digests.SEND_DELAY, digests.RECHECK_INTERVAL = 0.5, 1.0\n"
     "from lb.cli import main\n"
     "sys.exit(main())\n",
