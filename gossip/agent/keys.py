@@ -7,14 +7,16 @@ it has one, and to the state directory of its systemd unit. `gossip.agent.ipc.co
 import base64
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.node.driver import Driver
 from gossip.agent.queries import QueryRouter
-from gossip.agent.state.key_file import read_key_file, write_key_file, write_single_key
+from gossip.agent.state.key_file import MAX_KEY_FILE_BYTES, read_key_file, write_key_file, write_single_key
 from gossip.agent.state.saved_keyring import save_keyring
 from gossip.errors import GossipError, LocalProtocolError, os_reason
+from gossip.safe_read import read_text
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.keyring import Keyring
 from gossip.wire.query_codec import KeyResponse, decode_key_request, encode_key_response
@@ -54,7 +56,28 @@ class Keys:
         self._encrypt_file = config.encrypt_file
         self._saved_keyring = saved_keyring
         self._configured = configured_keys(config)  # the keys that the settings will give the next run
+        self._is_saved = saved_keyring is not None  # whether the next run restores the current keyring
         queries.internal_respondents.append(self._handle_query)
+
+    def restart_problem(self) -> str:
+        """Return a warning if the key that a restart would load is not in the keyring, and otherwise ""."""
+        keys = self._keys_in_settings()
+        is_restored = self._is_saved and keys == self._configured
+        if self._ring is None or not keys or is_restored or keys[0] in self._ring.keys:
+            return ""
+        source = self._keyring_file or self._encrypt_file or "encrypt_key"
+        return f"a restart would load a key that is not in the keyring: put the current key into {source}"
+
+    def _keys_in_settings(self) -> tuple[bytes, ...]:
+        """Return the keys that the key file has now, or else the keys that were last configured."""
+        path = Path(self._keyring_file or self._encrypt_file)
+        with suppress(OSError, GossipError):
+            if path.is_file():  # a pipe can be read only once
+                if self._keyring_file:
+                    return read_key_file(path).keys
+                text = read_text(path, "encrypt_file", MAX_KEY_FILE_BYTES)
+                return Keyring.from_base64(["".join(text.split())]).keys
+        return self._configured
 
     def _handle_query(self, query: IncomingQuery) -> None:
         """Apply a key query to the keyring, and respond with the result."""
@@ -139,6 +162,7 @@ class Keys:
                 failure = None  # under systemd, the configured file is normally read-only
             except OSError as error:
                 failure = (str(self._saved_keyring), error)
+            self._is_saved = failure is None
         if failure is None:
             return ""  # as in Serf, having no key file is not an error
         file, reason = failure[0], os_reason(failure[1])

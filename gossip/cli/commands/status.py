@@ -48,7 +48,7 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
         host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
         stats = client.stats()
-    faults = list(stats.get("network", {}).values())
+    faults = [*stats.get("network", {}).values(), *stats.get("keyring", {}).values()]
     if rejection := stats.get("reload", {}).get("rejected"):
         faults.append(f"{RELOAD_REJECTED}: {rejection}")
     lines = _with_own_faults(lines or (NO_BALANCER,), faults)

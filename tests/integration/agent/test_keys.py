@@ -59,6 +59,26 @@ def test_a_read_only_file_keeps_the_old_key_and_the_command_says_so(cluster, tmp
     assert file.read_text() == OLD
 
 
+def test_status_warns_while_a_restart_would_load_a_key_that_is_not_in_the_keyring(cluster, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(OLD)
+    file.chmod(0o400)
+    agent = cluster.start(OURS, "c1", f"-encrypt-file={file}")
+
+    warning = (
+        f"WARNING: a restart would load a key that is not in the keyring: put the current key into {file}"
+    )
+    change(agent)
+    assert warning not in agent.run("status").stdout
+    agent.run("keys", f"-remove={OLD}")
+    assert warning in agent.run("status").stdout
+    file.chmod(0o600)
+    file.write_text(NEW)
+    assert warning not in agent.run("status").stdout
+    file.write_text(OLD)
+    assert warning in agent.run("status").stdout
+
+
 @pytest.mark.parametrize("name", ["keys", "k" * 250])
 def test_keyring_is_overwritten_in_place_if_no_temporary_file_can_be_created(cluster, tmp_path, name):
     """The long name leaves no room for a temporary file beside it."""
