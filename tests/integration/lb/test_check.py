@@ -210,3 +210,24 @@ def test_a_single_address_is_a_network_too(
 ) -> None:
     _, lines = check(site, capsys, "--start-haproxy", "--allow-network", network)
     assert "ok    the template renders, and members affect only its server lines" in lines
+
+
+@pytest.mark.parametrize(
+    ("routes", "hidden"),
+    [
+        ("*=web /api=api a.example.com=web", ["/api does not apply to a.example.com"]),
+        ("/api/v1=api *.example.com/api=web", ["/api/v1 does not apply to *.example.com"]),
+        (
+            "*.example.com/api=api a.example.com=web b.test=web",
+            ["*.example.com/api does not apply to a.example.com"],
+        ),
+        ("/api=api a.example.com=web a.example.com/api=web", []),
+        ("/api=api a.example.com=api b.example.com/ap=web", []),
+        ("*=api a.example.com=web", []),
+    ],
+)
+def test_check_warns_about_a_path_route_that_a_host_route_hides(site, capsys, routes, hidden):
+    _, lines = check(site, capsys, "--start-haproxy", *(f"--route={route}" for route in routes.split()))
+    assert failures(lines) == []
+    prefix = "WARN  the route "
+    assert [line.removeprefix(prefix).split(":")[0] for line in lines if line.startswith(prefix)] == hidden
