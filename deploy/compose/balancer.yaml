@@ -14,7 +14,7 @@ services:
     volumes: ["./lb:/etc/gossip:ro", "haproxy:/run/haproxy"]
     secrets: [gossip_key]
     environment:
-      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # images before 0.4 do not use the secret by default
+      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # also for an image whose agent lacks this default
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_RETRY_JOIN: ${SEED:-}
       GOSSIP_LB_LISTEN: ${ADDRESS:-}:${HTTP_PORT:-8080}

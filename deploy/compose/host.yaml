@@ -16,7 +16,7 @@ services:
     secrets: [gossip_key]
     command: [--docker, --no-leave-on-terminate, "--retry-join=${SEED:?the address of a balancer}"]
     environment:
-      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # images before 0.4 do not use the secret by default
+      GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # also for an image whose agent lacks this default
       GOSSIP_RETRY_INTERVAL: 1s
       GOSSIP_BIND: ${ADDRESS:-}
       GOSSIP_NODE_NAME: ${NODE:-}
