@@ -1,0 +1,139 @@
+"""Records what has happened to servers and backends, and logs when clients get errors.
+
+The timeline follows the poll that the daemon runs anyway.
+"""
+
+import logging
+import math
+from collections.abc import Awaitable, Callable, Sequence, Set
+
+import trio
+
+from gossip.agent.diagnosis.explain import WallClock, duration
+from gossip.settings.duration import Seconds
+from lb.controller import Controller
+from lb.haproxy.api.observer import WorkerObserver
+from lb.policy.decision import PlanStep
+from lb.policy.view import Servers, WorkerView
+from lb.status.backends import BackendHealth
+from lb.status.model import ChangeRow, ServerEventRow
+from lb.status.outages import OutageEvent, OutageKind, Outages
+from lb.status.recent_changes import ChangeHistory, PastChange
+from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
+from lb.system.offload import offload
+
+log = logging.getLogger("lb")
+
+OUTAGE_CHECK_INTERVAL = 0.9
+"""Minimum seconds between two checks for outages. It is just below the interval of an idle poll."""
+
+
+class Timeline:
+    """Listens to `controller` and `observer`, and calls `on_change` when it has recorded something."""
+
+    def __init__(
+        self,
+        controller: Controller,
+        observer: WorkerObserver,
+        backends: Callable[[WorkerView], Awaitable[Sequence[BackendHealth]]],
+        on_change: Callable[[], None],
+    ) -> None:
+        self.changes = ChangeHistory()
+        self.outages = Outages()
+        self._controller = controller
+        self._backends = backends
+        self._on_change = on_change
+        self._servers = ServerHistory()
+        self._recorded: Servers = {}  # the servers that `_servers` has last seen
+        self._next_outage_check = -math.inf
+        controller.on_decision.append(self._record_decision)
+        observer.listeners.append(self._observe)
+
+    def change_rows(self, clock: WallClock) -> tuple[ChangeRow, ...]:
+        """Return the servers that were recently added, changed or removed."""
+        return tuple(_change_row(change, clock) for change in self.changes.latest)
+
+    def event_rows(self, clock: WallClock) -> tuple[ServerEventRow, ...]:
+        """Return the recent changes of the servers' states in HAProxy."""
+        return tuple(_event_row(event, clock) for event in self._servers.events.copy())
+
+    async def _observe(self, view: WorkerView) -> None:
+        """Record a poll of HAProxy for the timeline and the log."""
+        if view.identity is None:
+            return  # `lb.haproxy.process.outage_monitor` reports a failed poll
+        now = trio.current_time()
+        if view.servers is not self._recorded:
+            names = {backend.name for backend in self._controller.decisions.plan.backends}
+            events = await offload(len(view.servers), self._record, view, names, now)
+            if events:
+                self._log_events(events[:MAX_SERVER_EVENTS])
+                self._on_change()
+        if now >= self._next_outage_check:
+            self._next_outage_check = now + OUTAGE_CHECK_INTERVAL
+            for outage in self.outages.observe(await self._backends(view), now):
+                _log_outage(outage, now)
+                self._on_change()
+
+    def _record(self, view: WorkerView, backends: Set[str], now: float) -> list[ServerEvent]:
+        self._recorded = view.servers
+        managed = {name: server for name, server in view.servers.items() if name.backend in backends}
+        return self._servers.observe(managed, now)
+
+    def _log_events(self, events: Sequence[ServerEvent]) -> None:
+        """Log failed health checks and manual drains. HAProxy's own log may go elsewhere."""
+        newly_drained = set()
+        for event in events:
+            if event.state is ServerState.DOWN:
+                extra = {"event": "lb.health", "server": str(event.server), "reason": event.reason}
+                log.warning("server fails its health check", extra=extra)
+            elif event.state.is_drain and event.previous is not None and not event.previous.is_drain:
+                newly_drained.add(event.server)
+        if not newly_drained:
+            return
+        decisions = self._controller.decisions
+        for server in decisions.plan.servers:
+            if server.full_name in newly_drained and not decisions.exclusions(server.key):
+                log.info(
+                    "server was drained in haproxy",
+                    extra={"event": "lb.health", "server": str(server.full_name)},
+                )
+
+    def _record_decision(self, step: PlanStep, now: float) -> None:
+        self.changes.record(step, now)
+        self._on_change()
+
+
+def _log_outage(outage: OutageEvent, now: float) -> None:
+    extra: dict[str, object] = {"event": "lb.outage", "backend": outage.backend.name}
+    if outage.kind is OutageKind.ENDED:
+        log.info("backend has recovered", extra=extra | {"for": Seconds(now - outage.since)})
+        return
+    extra |= {"reason": outage.backend.line.text, "do": "run 'gossip-lb status'"}
+    if outage.kind is OutageKind.NO_SERVER:
+        log.warning("backend has no server in rotation", extra=extra)
+    else:
+        log.warning("requests are failing", extra=extra)
+
+
+def _change_row(change: PastChange, clock: WallClock) -> ChangeRow:
+    details = change.details
+    return ChangeRow(
+        at=clock.moment(change.at),
+        server=change.server,
+        member=details.change.member,
+        what=change.what,
+        reason=str(details.change.reason),
+        successor=details.change.successor,
+        said_by=details.said_by,
+        after=duration(details.seconds),
+    )
+
+
+def _event_row(event: ServerEvent, clock: WallClock) -> ServerEventRow:
+    return ServerEventRow(
+        at=clock.moment(event.at),
+        server=str(event.server),
+        state=event.state.value,
+        text=event.text,
+        reason=event.reason,
+    )
