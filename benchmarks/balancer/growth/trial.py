@@ -17,7 +17,8 @@ from benchmarks.balancer.growth.report import Figures
 from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
-from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, QUIET_TIME
+from lb.haproxy.api.observer import QUIET_TIME
+from lb.haproxy.api.poll_schedule import FULL_INTERVAL_PER_SERVER
 
 MIB = 2**20
 SETTLE_MARGIN = 3.0

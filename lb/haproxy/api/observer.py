@@ -10,9 +10,8 @@ rules keep the cost low:
 - Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed, and
   the tasks receive only one view every `QUIET_TIME`.
 - On a large site, a poll usually asks only for the rows of the backends. These show whether requests have
-  arrived, and whether the number of usable servers has changed. The servers of such *active* backends are
-  read as often as `ACTIVE_INTERVAL_PER_SERVER` allows. All servers are read as often as
-  `FULL_INTERVAL_PER_SERVER` says, which is with every poll on a small site.
+  arrived, and whether the number of usable servers has changed. `poll_schedule` says when the servers of
+  such *active* backends are read, and when all servers are. On a small site, every poll reads all servers.
 """
 
 import math
@@ -26,6 +25,7 @@ from msgspec.structs import replace
 from gossip.agent.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
+from lb.haproxy.api.poll_schedule import Due, due_reading
 from lb.haproxy.api.server_table import parse_identity
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import ServerName, WorkerView
@@ -35,10 +35,6 @@ IDLE_INTERVAL = 1.0
 """Seconds between two polls for a task that needs a view only if something has happened."""
 QUIET_TIME = 10.0
 """Seconds without activity after which views become rare, and the seconds between these views."""
-ACTIVE_INTERVAL_PER_SERVER = 0.0005
-"""Minimum seconds, per server of the site, between two polls of the active backends' servers."""
-FULL_INTERVAL_PER_SERVER = 0.002
-"""Seconds, per server, between two polls of all servers."""
 MAX_PARTIAL_BACKENDS = 16
 """If more backends are wanted, all servers are read."""
 
@@ -165,8 +161,13 @@ class WorkerObserver:
                 await listener(self.latest)
 
     async def _read_what_is_due(self) -> None:
-        servers = len(self._view.servers)
-        if self._polled_at >= self._all_polled_at + FULL_INTERVAL_PER_SERVER * servers:
+        due = due_reading(
+            self._polled_at,
+            len(self._view.servers),
+            all_polled_at=self._all_polled_at,
+            active_polled_at=self._servers_polled_at,
+        )
+        if due is Due.ALL_SERVERS:
             await self._read_all(unless_quiet=True)
             return
         info, table = await self._ask_for_activity(_BACKENDS_COMMAND)
@@ -177,10 +178,9 @@ class WorkerObserver:
             for name, each in _parse_backends(table).items()
             if each.has_sessions or each != self._backends.get(name)
         ]
-        is_due = self._polled_at >= self._servers_polled_at + ACTIVE_INTERVAL_PER_SERVER * servers
         if parse_identity(info) != self._view.identity:
             await self._read_all()
-        elif is_due and (active or self._is_urgent()):
+        elif due is Due.ACTIVE_SERVERS and (active or self._is_urgent()):
             self._servers_polled_at = self._polled_at
             await self._read(active)
 
