@@ -219,12 +219,12 @@ class Steps:
     def _give_up_on_requests(self, poll: Poll) -> None:
         """Warn about the requests that have outlasted the drain timeout."""
         timeout = self.options.drain_timeout
-        for name, report in poll.having(Verdict.BUSY).items():
-            if name not in self._still_busy:
-                self.warn(
-                    f"{name}: {_requests(report)} still open after {timeout:.0f} s: not waiting any longer"
-                )
-                self._still_busy.add(name)
+        busy = poll.having(Verdict.BUSY)
+        for name in sorted(busy.keys() - self._still_busy):
+            self.warn(
+                f"{name}: {_requests(busy[name])} still open after {timeout:.0f} s: not waiting any longer"
+            )
+            self._still_busy.add(name)
 
     def _blocks_others(self, hold: Hold, poll: Poll) -> bool:
         """Return whether other hosts wait for this host, whose server cannot be spared."""

@@ -24,6 +24,7 @@ from lb.haproxy.render.https import (
     is_https_line,
 )
 from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer, default_template
+from lb.haproxy.render.tables import parse_haproxy_table
 from lb.haproxy.render.template_check import sample
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import Registration, make_plan
@@ -448,3 +449,17 @@ def test_a_configured_ipv6_port_is_haproxys_own_unless_haproxy_is_not_running() 
 def test_a_frontend_may_take_a_part_of_the_port_of_another_frontend(tmp_path: Path, bind: str) -> None:
     config = load(tmp_path, f'[lb.haproxy]\nfrontends = [{{name = "a"}}, {{name = "b", binds = ["{bind}"]}}]')
     assert [frontend.binds for frontend in config.render.frontends] == [("*:80",), (bind,)]
+
+
+def test_a_template_without_the_check_interval_accepts_the_present_and_the_old_default() -> None:
+    template = default_template().replace("config.health_check_interval", "'1s'")
+    template = template.replace("backend.health_check_interval", "'1s'")
+    for interval in ("2s", "500ms"):
+        Renderer(RenderConfig(health_check_interval=interval), template)
+    with pytest.raises(ConfigError, match="health_check_interval"):
+        Renderer(RenderConfig(health_check_interval="3s"), template)
+
+
+def test_a_parsed_haproxy_table_keeps_its_written_keys() -> None:
+    config = parse_haproxy_table({"balance": "first"})
+    assert parse_haproxy_table(config).written_keys == ("balance",)

@@ -67,6 +67,11 @@ def test_the_file_is_written_although_its_reload_must_wait():
     assert decide(state, file=NEW) == Wait(Blocker.RECENT_RELOAD, SETTINGS.min_reload_interval - 1.0)
 
 
+def test_a_worker_that_responds_slowly_is_not_reloaded():
+    slow = Mismatch(MismatchKind.SLOW_RESPONSE, "timed out")
+    assert decide(file=NEW, mismatch=slow).blocker is Blocker.SLOW_WORKER
+
+
 def test_new_servers_shorten_the_wait_for_old_workers():
     state = ApplierState(crowded_since=NOW - NEW_SERVERS_TIMEOUT)
     crowded = {"file": NEW, "old_workers": SETTINGS.max_old_workers}

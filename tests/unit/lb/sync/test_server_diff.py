@@ -41,6 +41,13 @@ def test_change_starts_from_the_servers_that_the_worker_has():
     assert change.moved == (ServerAddress(A, "10.0.0.1", 80),)
 
 
+def test_kept_server_is_not_added_again_unless_the_worker_has_lost_it():
+    old, new, present = file(), file("b 10.0.0.2:80"), {B: ServerAddress(B, "10.0.0.2", 80)}
+    kept = parse_config(new).servers
+    assert find_change(old, new, present=present, kept=kept) == ServerChange()
+    assert find_change(old, new, present={}, kept=kept).added
+
+
 def test_address_that_haproxy_resolved_is_not_a_change():
     named = file("a db.internal:80")
     assert find_change(named, named, present={A: ServerAddress(A, "10.0.0.9", 80)}) == ServerChange()
