@@ -2,6 +2,7 @@
 
 import logging
 import os
+from contextlib import suppress
 
 from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
@@ -9,7 +10,7 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
-from lb.haproxy.files.config_file import ConfigFile, RejectedError
+from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
@@ -93,11 +94,14 @@ def prepare_files(site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: 
         except HAProxyError as error:
             raise ConfigError(str(error)) from error
     haproxy.truncate_state_file()
+    with suppress(SwapError):  # the next swap reports the error
+        file.write_script_of(content)
     if must_write:
         try:
             file.swap(content)  # any process may start HAProxy with this file at any time
         except RejectedError as error:
-            if site.plan.waits:  # HAProxy may lack Lua, and no restart would help
+            may_lack_lua = site.plan.waits and not isinstance(error, ValidationTimeoutError)
+            if may_lack_lua:  # no restart would help
                 raise ConfigError(str(error)) from error
             raise
     elif site.mode is SiteMode.IN_PLACE:

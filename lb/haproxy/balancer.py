@@ -16,6 +16,7 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.wait_for_server import waits_for_server
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig, RenderError
 from lb.haproxy.sync.target import SyncTarget
@@ -92,9 +93,15 @@ class HAProxyBalancer:
         disabled |= {each for each in held.unresponsive if self._has_sessions(each.backend)}
         when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
         self._target.admin_states.keep(_names(held.absent))
+        # Waiting requests would all go to a returning server at once, so its port must be open.
+        must_pass = held.fallbacks | {each for each in held.absent if self._has_waits(each.backend)}
         self._target.admin_states.disable(
-            _names(disabled), _names(when_idle), _names(held.unknown), _names(held.fallbacks)
+            _names(disabled), _names(when_idle), _names(held.unknown), _names(must_pass)
         )
+
+    def _has_waits(self, backend: str) -> bool:
+        proxy = self._config.proxies.get(backend) if self._config else None
+        return proxy is not None and waits_for_server(proxy)
 
     def _has_sessions(self, backend: str) -> bool:
         proxy = self._config.proxies.get(backend) if self._config else None

@@ -191,8 +191,7 @@ class ConfigFile:
             ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
             SwapError: a system call failed, or the rest of a write in progress would be lost.
         """
-        if loads_script(content) and self._read_optional(COPY_NAME) != (script := SCRIPT.read_bytes()):
-            self.write_sibling(COPY_NAME, script)
+        self.write_script_of(content)
         if self.read() == content:
             return False
         with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
@@ -209,6 +208,15 @@ class ConfigFile:
         if self.read() != content:
             raise ChangedError(f"{self.target} was changed by another process right after the update")
         return True
+
+    def write_script_of(self, content: bytes) -> None:
+        """Write the script of `wait_for_server`, if `content` loads it.
+
+        Raises:
+            SwapError: the script could not be written.
+        """
+        if loads_script(content) and self._read_optional(COPY_NAME) != (script := SCRIPT.read_bytes()):
+            self.write_sibling(COPY_NAME, script)
 
     def save_good(self, content: bytes) -> None:
         """Save `content` as the last known good configuration. Call this once a worker has loaded it.

@@ -120,6 +120,7 @@ class RuntimeUpdater:
         await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:
             await self._running.finish_update(update.config)
+            await states.cancel_removals(update.config)  # a kept server must not wait for haproxy.cfg
 
 
 def _closest_update(

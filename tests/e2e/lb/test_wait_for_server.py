@@ -8,12 +8,14 @@ from contextlib import ExitStack
 import pytest
 
 from lb.haproxy.config.wait_for_server import COPY_NAME
+from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES
 from tests.support.load import HTTP_PORT, Http, Traffic
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT
-from tests.support.waiting import eventually
+from tests.support.waiting import accepts_connections, eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.system]
 
+SESSIONS, RETRIES = 4, 15  # columns of `show stat`
 WAITING = '[lb]\nwait_for_server = "5m"\n'
 USER_CONFIG = """global
     stats socket {folder}/a level admin
@@ -41,9 +43,13 @@ def status_of(client):
         return int(response.read().split()[1])
 
 
-def requests_in(balancer, backend):
+def backend_row(balancer, backend):
     rows = (row.split(",") for row in balancer.ask_haproxy("show stat -1 2 -1").splitlines())
-    return next(int(row[4]) for row in rows if row[0] == backend)
+    return next(row for row in rows if row[0] == backend)
+
+
+def requests_in(balancer, backend):
+    return int(backend_row(balancer, backend)[SESSIONS])
 
 
 @pytest.mark.parametrize("config", [None, USER_CONFIG], ids=["generated file", "user-managed file"])
@@ -105,6 +111,32 @@ def test_a_restart_of_the_only_host_fails_no_request(site):
         host.start(STATIC)
         site.wait_until_idle()
     assert load.problems == {}
+
+
+def test_a_request_waits_until_the_application_of_a_returning_member_listens(site):
+    balancer = site.add_balancer(WAITING, DETECTS_FAILURES)
+    first, second = site.add_hosts(2, DETECTS_FAILURES, application=STATIC)
+    site.wait_until_idle()
+    first.kill()
+    eventually(lambda: balancer.servers()["web-1"] == "MAINT")
+    second.signal_application(signal.SIGKILL)
+    eventually(lambda: not balancer.in_rotation())
+    clients = [send(balancer) for _ in range(5)]
+    eventually(lambda: requests_in(balancer, "web") == 5)
+    first.start_daemon()
+    eventually(lambda: balancer.servers()["web-1"].startswith("DOWN"))
+    first.serve(sys.executable, "-m", "http.server", "-b", first.address, str(APPLICATION_PORT))
+    assert list(map(status_of, clients)) == [200] * 5
+    assert backend_row(balancer, "web")[RETRIES] == "0"
+
+
+def test_a_start_restores_a_deleted_script(site):
+    balancer = site.add_balancer(WAITING)
+    balancer.kill_daemon()
+    balancer.kill_haproxy()
+    (balancer.folder / COPY_NAME).unlink()
+    balancer.start_daemon()
+    eventually(lambda: accepts_connections(balancer.address, HTTP_PORT))
 
 
 def test_check_writes_no_script_and_names_an_haproxy_without_lua(site):

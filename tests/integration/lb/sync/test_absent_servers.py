@@ -50,6 +50,21 @@ async def test_a_server_returns_with_the_operators_weight_and_without_a_reload(s
             assert await site.haproxy.identity() == worker
 
 
+async def test_a_server_returns_before_haproxy_cfg_is_written(site):
+    async with web_servers("a", "b") as ports:
+        both, alone = site.content(ports), site.content({"a": ports["a"]})
+        async with site.running(both), applying(site) as applier:
+            applier.want(desired(both, "start"))
+            await full_rounds(applier)
+            await remove_b(site, applier, alone)
+            target = applier._target
+            target.admin_states.note_plan([], parse_config(both).addresses)
+            config = parse_config(both)
+            update = await target.updater.plan(config, await target.running.snapshot(config, {"web"}))
+            assert await target.updater.perform(update)
+            assert B not in await target.running.removed()
+
+
 async def test_a_server_that_is_no_longer_kept_is_deleted_without_a_reload_also_after_a_restart(site):
     both, alone = site.content({"a": 1, "b": 2}), site.content({"a": 1})
     async with site.running(both):
