@@ -22,6 +22,9 @@ from gossip.errors import ConfigError, GossipError, StartError
 from gossip.settings.locations import SETTINGS_DIR
 from gossip.settings.merge import Merged
 
+_UNIT_DIRECTORIES = (Path("/run/gossip-lb"), Path("/var/lib/gossip-lb"))
+"""systemd creates these directories when it starts the unit."""
+
 
 def listeners_of(config: AgentConfig) -> dict[str, Endpoint]:
     """Return the network addresses on which the agent listens, by the name of their setting."""
@@ -64,8 +67,9 @@ def _check_directories(config: AgentConfig) -> None:
     rpc_socket = config.rpc_endpoint if isinstance(config.rpc_endpoint, Path) else ""
     paths = {"rpc_addr": rpc_socket, "control": config.control, "snapshot_path": config.snapshot_path}
     for key, path in paths.items():
-        if path and not Path(path).parent.is_dir():
-            raise ConfigError(f"{key} {path}: create the directory {Path(path).parent}")
+        directory = Path(path).parent
+        if directory not in _UNIT_DIRECTORIES and not directory.is_dir():
+            raise ConfigError(f"{key} {path}: create the directory {directory}")
 
 
 async def _gossip_host(config: AgentConfig) -> str:

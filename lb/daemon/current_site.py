@@ -35,7 +35,7 @@ from lb.settings.config import LbConfig
 from lb.site.load import find_files, load_site
 from lb.site.mode import SiteMode
 from lb.site.model import Site
-from lb.site.reload import interim_settings, reloaded_settings
+from lb.site.reload import check_members_stay, interim_settings, reloaded_settings
 from lb.site.verify import STOP_A_RELOAD, Candidate, render_candidate, require
 from lb.system.file_watch import is_being_written
 
@@ -171,6 +171,7 @@ class CurrentSite:
         )
 
     async def _verified(self, settings: LbConfig) -> Site:
+        check_members_stay(self.site.settings, settings, self._controller.decisions.members.values())
         site = await trio.to_thread.run_sync(self._load, settings, abandon_on_cancel=True)
         plan = await self._controller.replanned(site.plan)
         await trio.to_thread.run_sync(self._verify, site, plan, abandon_on_cancel=True)

@@ -1,11 +1,16 @@
 """Decides which settings a running load balancer uses after a reload. This module does no I/O."""
 
+import json
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from gossip.agent.tasks.reload import changed_keys
 from gossip.errors import ConfigError
-from gossip.settings.setting import live_settings
+from gossip.settings.setting import Implied, live_settings
 from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.render.routes import ALL
+from lb.policy.members import MemberState
 from lb.settings.config import LbConfig
 from lb.site.model import Site
 
@@ -29,6 +34,24 @@ def reloaded_settings(running: LbConfig, fresh: LbConfig) -> LbConfig:
             "restart gossip-lb"
         )
     return replace(running, **{key: getattr(fresh, key) for key in LIVE_SETTINGS})
+
+
+def check_members_stay(running: LbConfig, fresh: LbConfig, members: Iterable[MemberState]) -> None:
+    """Verify that a new route takes no members from another route, merely because its backend sorts first.
+
+    Raises:
+        ConfigError: the members that name no backend would leave a backend that is still in use.
+    """
+    old, new = running.backends[0], fresh.backends[0]
+    is_chosen = not isinstance(fresh.backends, Implied) or ALL in fresh.routes
+    if is_chosen or old == new or old not in fresh.backends:
+        return
+    by_role = (each for member in members if member.role_service for each in member.registrations)
+    if not fresh.backend_tag and any(each.backend == old for each in by_role):
+        order = json.dumps([*dict.fromkeys((old, *fresh.backends))])
+        raise ConfigError(
+            f"the members that name no backend would move from {old} to {new}: set backends = {order}"
+        )
 
 
 def interim_settings(running: Site, fresh: Site) -> LbConfig | None:

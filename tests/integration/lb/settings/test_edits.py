@@ -154,6 +154,23 @@ async def test_a_member_that_names_no_backend_moves_without_a_failed_request(sit
 
 
 @pytest.mark.trio
+async def test_a_new_route_does_not_take_the_members_of_an_existing_route(site: HAProxySite) -> None:
+    shop = {"shop.example": "shop"}
+    both = {**shop, "api.example": "api"}
+    async with web_servers("a") as ports, balancing(site, routes=shop) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        assert 'set backends = ["shop", "api"]' in (await scene.reload(routes=both)).rejected
+        assert not (await scene.reload(routes=both, backends=("shop", "api"))).rejected
+        assert [server.backend for server in scene.balancer._controller.decisions.plan.servers] == ["shop"]
+
+
+def test_check_accepts_a_directory_that_systemd_creates(site: HAProxySite, capsys) -> None:
+    text = 'snapshot_path = "/var/lib/gossip-lb/snapshot"'
+    assert check(site, capsys, text, f"--listen={HOST}:{site.port}", "--stats-bind=") == (0, [])
+
+
+@pytest.mark.trio
 async def test_reload_says_that_a_frozen_haproxy_lacks_the_settings(site: HAProxySite, capsys) -> None:
     async def command(name: str) -> int:
         return await trio.to_thread.run_sync(gossip_lb, [name, f"--config-path={site.config}"])
