@@ -471,11 +471,9 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     @property
     def effective_https(self) -> HttpsSettings | None:
         """The table ``[lb.https]`` with the defaults that depend on other settings, or None without HTTPS."""
-        if self.https.certificates:
-            return self.https
-        if not self.acme_email:
-            return None
-        return self.https.with_image_defaults() if IS_IN_IMAGE else self.https
+        if self.acme_email:
+            return self.https.with_image_defaults() if IS_IN_IMAGE else self.https
+        return self.https if self.https.certificates else None
 
     @property
     def https_listen(self) -> tuple[str, ...]:

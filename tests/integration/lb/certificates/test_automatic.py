@@ -161,6 +161,13 @@ def test_own_haproxy_cfg_rejects_the_setting(tmp_path) -> None:
         site(tmp_path, template=str(tmp_path / "own.cfg"))
 
 
+def test_own_certificates_do_not_move_the_images_port(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("lb.settings.config.IS_IN_IMAGE", True)
+    table = f'[lb.https]\ncertificates = "{tmp_path}"\n'
+    assert settings(tmp_path, table, acme_email="ops@example.com").https_listen == (":8443",)
+    assert settings(tmp_path, table).https_listen == HttpsSettings().listen
+
+
 def test_images_ports_apply_unless_listen_is_set() -> None:
     defaults, own = HttpsSettings().with_image_defaults(), HttpsSettings(listen=("*:443",))
     assert (defaults.listen, defaults.redirect_port) == ((":8443",), 443)
