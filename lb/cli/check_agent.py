@@ -31,6 +31,8 @@ def check_agent(
     yield Finding("the agent can listen on its addresses", problem)
     if not preview:
         return
+    if config_file is not None and str(config_file.resolve()) != preview["file"]:
+        return  # a reload would read another file
     if preview["rejected"]:
         yield Finding(f"a reload would be rejected: {preview['rejected']}", is_warning=True)
     elif preview["needs_restart"]:

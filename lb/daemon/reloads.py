@@ -95,7 +95,8 @@ class Reloads:
                 result = ReloadResult(needs_restart=(*await reloader.restart_keys(fresh.agent), *keys))
             except ConfigError as error:
                 result = ReloadResult(rejected=str(error))
-            return as_json({**as_json_object(result), "agent_ports": _ports_of(agent.config)})
+            file = str(self._file.resolve()) if self._file else None
+            return as_json({**as_json_object(result), "agent_ports": _ports_of(agent.config), "file": file})
 
         return {("POST", RELOAD_PATH): reload, ("GET", RELOAD_PATH): preview}
 

@@ -60,6 +60,14 @@ def test_djangos_health_check_reaches_the_application(site: Site, tmp_path: Path
     eventually(gets_200, TIMEOUT, balancer.log)
 
 
+def test_check_says_nothing_about_a_reload_of_another_settings_file(site: Site) -> None:
+    balancer = site.add_balancer()
+    staged = balancer.folder / "staged.toml"
+    staged.write_text('[lb]\nrole = "other"\n')
+    assert "a reload is enough" in balancer.command("check", f"--lb-config={balancer.settings}").stdout
+    assert "a reload is enough" not in balancer.command("check", f"--lb-config={staged}").stdout
+
+
 def test_a_strict_file_is_taken_over_with_a_new_error_page(site: Site, tmp_path: Path) -> None:
     (tmp_path / "503.html").write_text("new page")
     (site.folder / "503.http").write_text("HTTP/1.0 503 Unavailable\r\n\r\nold page")
