@@ -91,7 +91,7 @@ def test_balancer_serves_https_on_port_443_as_user_1000(site: LabelledSite) -> N
     host, issued = site.balancer, issue(SHOP)
     for name, content in {"fullchain": issued.chain, "privkey": issued.key, "root": ROOT_CA.pem}.items():
         (site.home / host.name / f"{name}.pem").write_bytes(content)
-    install, settings = blocks(COMPOSE_PAGE, "Serve HTTPS")
+    install, settings = blocks("howto/acme-clients.md", "Copy certificates into a container")
     site.type(host, install)
     (site.home / host.name / "lb/lb.toml").write_text(settings.replace(":8443", ":443"))
     site.type(host, *blocks(COMPOSE_PAGE, "Reload the settings"))

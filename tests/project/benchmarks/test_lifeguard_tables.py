@@ -54,6 +54,7 @@ def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule()
         max_recipients=64,
         return_pings=0,
         alternate_queues=False,
+        check_names=False,
         suspicion_mult=5,
         confirmations=3,
         memberlist_gossip=True,

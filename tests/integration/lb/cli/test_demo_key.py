@@ -20,7 +20,11 @@ def test_status_warns_about_the_demo_key_and_about_no_other_key(tmp_path, capsys
         def headline(key):
             balancer = site.add_balancer(flags={"encrypt-file": key})
             operator = CliRunner(balancer.config, capsys)
-            eventually(lambda: operator.status().get("headline"), TIMEOUT, "the status")
+            eventually(
+                lambda: operator.status().get("backends") and not operator.status()["statistics_error"],
+                TIMEOUT,
+                "the status",
+            )
             return operator.status()["headline"]
 
         assert "public demo key" in headline(ROOT / "images/demo.key")

@@ -31,7 +31,8 @@ def test_drain_persists_on_all_balancers_until_undrain(tmp_path, capsys):
         absent = "drained by an operator, and currently not in HAProxy: web-1"
         eventually(lambda: absent in first.status_text(), TIMEOUT, "the failed server is out")
         host.start(STATIC)
-        eventually(lambda: first.in_haproxy().get("web-1") == "DRAIN", TIMEOUT, "the server is back, drained")
+        for runner in (first, second):
+            eventually(lambda r=runner: r.in_haproxy().get("web-1") == "DRAIN", TIMEOUT, "the server is back")
 
         eventually(lambda: len(first.status()["servers"]) == 2, TIMEOUT, "both servers")
         assert "web-1 gets requests again at lb-2, lb-1" in second.run_command("undrain", "web-1")
