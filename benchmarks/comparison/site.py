@@ -26,6 +26,8 @@ RUNNING = "2"
 """The ``srv_op_state`` of a server that is UP."""
 READY = "0"
 """The ``srv_admin_state`` of a server that is not drained."""
+FORCED_MAINTENANCE = 0x01
+"""The bit of ``srv_admin_state`` that ``set server ... state maint`` sets."""
 WEB_SERVER = """\
 global
     nbthread 1
@@ -106,7 +108,9 @@ class Site:
     def _is_swapped(self) -> bool:
         if not self._is_written():
             return False
-        states = {host: server["srv_op_state"] for host, server in self._servers().items()}
+        servers = self._servers().items()
+        # The server of a failed member stays in the worker, in maintenance.
+        states = {host: each["srv_op_state"] for host, each in servers if not _is_in_maintenance(each)}
         return states == {agent.host: RUNNING for agent in self.cluster.agents}
 
     def _servers(self) -> dict[str, dict[str, str]]:
@@ -159,3 +163,7 @@ class Site:
         }
         command = [f"{self.cluster.contender.program}-lb", "run", "--start-haproxy"]
         return command + [f"--{flag}={value}" for flag, value in flags.items()]
+
+
+def _is_in_maintenance(server: dict[str, str]) -> bool:
+    return bool(int(server["srv_admin_state"]) & FORCED_MAINTENANCE)
