@@ -29,6 +29,10 @@ _PLAIN_NAME = re.compile(r"[A-Za-z0-9.-]+")
 _SECRET_REMEDIES = {"encrypt_key": "--encrypt-file or GOSSIP_ENCRYPT_KEY", "rpc_auth": "GOSSIP_RPC_AUTH"}
 
 
+class IncompleteError(ConfigError):
+    """A setting needs another setting, which a flag could still supply."""
+
+
 def check_config(config: AgentConfig) -> None:
     """Check for mistakes that validating each setting on its own cannot find.
 
@@ -44,7 +48,7 @@ def check_config(config: AgentConfig) -> None:
     if config.discover:
         _check_discovery(config)
     elif config.mdns_interface:
-        raise ConfigError("mdns_interface is given without discover: name a cluster, or leave it out")
+        raise IncompleteError("mdns_interface is given without discover: name a cluster, or leave it out")
     _check_tags(config.tags)
     if config.event_handlers:
         from gossip.agent.event_handlers.specification import parse_handlers  # many agents have no handlers
@@ -52,14 +56,18 @@ def check_config(config: AgentConfig) -> None:
         for handler in config.event_handlers:
             parse_handlers(handler)
     if config.skip_inbound_label_check and not config.label:
-        raise ConfigError("skip_inbound_label_check is given without a label: give a label, or leave it out")
+        raise IncompleteError(
+            "skip_inbound_label_check is given without a label: give a label, or leave it out"
+        )
     if config.keyring_file:
         if config.encrypt_key:  # also set when the key came from encrypt_file
             given = "encrypt_file" if config.encrypt_file else "encrypt_key"
             raise ConfigError(f"{given} and keyring_file are both given: choose one")
         read_key_file(Path(config.keyring_file))
     if config.record and not Path(config.record_dir).is_dir():
-        raise ConfigError(f"record_dir {config.record_dir!r} is not a directory: create it, or name another")
+        raise IncompleteError(
+            f"record_dir {config.record_dir!r} is not a directory: create it, or name another"
+        )
 
 
 def config_warnings(

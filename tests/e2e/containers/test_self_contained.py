@@ -48,6 +48,7 @@ def scratch(images: Images, standalone_network: str) -> Iterator[Container]:
 
 def test_every_module_that_the_programs_import_is_bundled(scratch: Container) -> None:
     optional = {"asyncio", "rich", "zeroconf"}  # for the library, and the wheel's extras
+    optional |= {"acme", "josepy", "requests"}  # only the HAProxy image orders certificates
     assert set(scratch.execute(BUNDLED_PYTHON, "-c", MISSING_IMPORTS).split()) == optional
 
 

@@ -165,6 +165,13 @@ async def test_a_new_route_does_not_take_the_members_of_an_existing_route(site: 
         assert [server.backend for server in scene.balancer._controller.decisions.plan.servers] == ["shop"]
 
 
+def test_check_accepts_a_setting_that_a_flag_may_complete_except_in_the_service(site, capsys, monkeypatch):
+    arguments = ('mdns_interface = "lo"', f"--listen={HOST}:{site.port}", "--stats-bind=")
+    assert check(site, capsys, *arguments) == (0, [])
+    monkeypatch.setenv("GOSSIP_SETTINGS_DIR", str(site.directory))
+    assert check(site, capsys, *arguments)[0] == 2
+
+
 def test_check_accepts_a_directory_that_systemd_creates(site: HAProxySite, capsys) -> None:
     text = 'snapshot_path = "/var/lib/gossip-lb/snapshot"'
     assert check(site, capsys, text, f"--listen={HOST}:{site.port}", "--stats-bind=") == (0, [])
