@@ -123,7 +123,7 @@ def test_every_variable_is_a_valid_setting(subtests):
         agent = {key: value for key, value in known.items() if not key.startswith("GOSSIP_LB_")}
         balancer = {key: known[key] for key in known.keys() - agent.keys()}
         with subtests.test(name):
-            load_config({}, [], {"GOSSIP_NODE": "n"} | agent)
+            load_config({"node_name": "n"}, [], agent)
             load_lb_config({}, None, {"GOSSIP_LB_LISTEN": ":80"} | balancer)
 
 
