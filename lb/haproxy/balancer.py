@@ -99,12 +99,15 @@ class HAProxyBalancer:
             _names(disabled), _names(when_idle), _names(held.unknown), _names(must_pass)
         )
 
+    def _proxy(self, backend: str) -> Proxy | None:
+        return self._config.proxies.get(backend) if self._config else None
+
     def _has_waits(self, backend: str) -> bool:
-        proxy = self._config.proxies.get(backend) if self._config else None
+        proxy = self._proxy(backend)
         return proxy is not None and waits_for_server(proxy)
 
     def _has_sessions(self, backend: str) -> bool:
-        proxy = self._config.proxies.get(backend) if self._config else None
+        proxy = self._proxy(backend)
         return proxy is not None and has_persistence(proxy)
 
     def _checks_fallbacks(self, backend: str) -> bool:
@@ -112,7 +115,7 @@ class HAProxyBalancer:
 
         After maintenance, a promoted replica would first have to pass ``rise`` checks.
         """
-        proxy = self._config.proxies.get(backend) if self._config else None
+        proxy = self._proxy(backend)
         return proxy is not None and _may_select_primary(proxy) and not has_persistence(proxy)
 
     def _may_abort_requests(self, backend: str) -> bool:
