@@ -141,6 +141,8 @@ def test_a_start_restores_a_deleted_script(site):
 
 def test_check_writes_no_script_and_names_an_haproxy_without_lua(site):
     balancer = site.add_balancer()
+    # gossip-lb can be ready before HAProxy's master responds.
+    eventually(lambda: "worker" in balancer.ask_haproxy("show proc", "m"))
     balancer.settings.write_text(WAITING)
     words = ["check", f"--lb-config={balancer.settings}", f"--listen={balancer.address}:{HTTP_PORT}"]
     words += ["--stats-bind=", f"--master-socket={balancer.folder}/m", f"--admin-socket={balancer.folder}/a"]
