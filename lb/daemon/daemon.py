@@ -23,7 +23,7 @@ from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
 from lb.daemon.reloads import Reloads, SettingsSource
-from lb.daemon.startup import open_site, prepare_files
+from lb.daemon.startup import open_site, prepare_files, write_managed_blocks
 from lb.daemon.supervision import make_supervisor, start_of, stop_haproxy
 from lb.daemon.traffic import TrafficTask
 from lb.daemon.watch import EditWatcher, watch_certificates
@@ -92,12 +92,13 @@ class Daemon:
         self._settings, self._digest = settings, source.digest
         self._control_plane: ControlPlane | None = None  # needs the agent
         self._origin = FileOrigin.NOWHERE
+        self._unwritten: bytes | None = None  # the operator's file with its managed blocks
         self._haproxy_ready = trio.Event()  # HAProxy responds, or another process supervises it
 
     async def prepare(self) -> None:
         """Restore the state of the previous run, and check that HAProxy can be started."""
         config = self._settings.lb
-        restored = await trio.to_thread.run_sync(self._restore)
+        restored, self._unwritten = await trio.to_thread.run_sync(self._restore)
         if config.start_haproxy:
             try:
                 await self._supervisor.check()
@@ -110,7 +111,7 @@ class Daemon:
         cached = await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file)
         self._reloads.extra_seeds = seeds(cached, restored.claims)
 
-    def _restore(self) -> RestoredServers:
+    def _restore(self) -> tuple[RestoredServers, bytes | None]:
         self._applier.restore_freeze()
         try:
             self._core.drains.load()
@@ -165,6 +166,10 @@ class Daemon:
         if not config.start_haproxy:
             self._haproxy_ready.set()
             return
+        content, self._unwritten = self._unwritten, None
+        if content is not None:
+            site, file = self.current.site, self._core.target.file
+            await trio.to_thread.run_sync(write_managed_blocks, site, file, content)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._supervisor.run)
             # HAProxy needs a moment before it can report which configuration it runs.

@@ -76,8 +76,12 @@ def _lock(config: LbConfig, file: ConfigFile) -> None:
         log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": problem})
 
 
-def prepare_files(site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: bool) -> RestoredServers:
-    """Make sure that HAProxy can be started with `file`, and return the servers of the previous run.
+def prepare_files(
+    site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: bool
+) -> tuple[RestoredServers, bytes | None]:
+    """Make sure that HAProxy can be started with `file`.
+
+    Return the servers of the previous run, and the content for `write_managed_blocks` if it is needed.
 
     Raises:
         ConfigError: a directory is missing, or the site cannot be rendered.
@@ -105,8 +109,8 @@ def prepare_files(site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: 
                 raise ConfigError(str(error)) from error
             raise
     elif site.mode is SiteMode.IN_PLACE:
-        _check_in_place(site, file, content)
-    return restored
+        return restored, _check_in_place(site, file, content)
+    return restored, None
 
 
 def _must_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
@@ -122,25 +126,38 @@ def _must_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
     return True
 
 
-def _check_in_place(site: Site, file: ConfigFile, wanted: bytes) -> None:
-    """Validate the operator's haproxy.cfg. If gossip-lb starts HAProxy, write `wanted` to the file.
+def _check_in_place(site: Site, file: ConfigFile, wanted: bytes) -> bytes | None:
+    """Validate the operator's haproxy.cfg. Return `wanted` if gossip-lb must write it to start HAProxy.
 
     Raises:
         ConfigError: the file does not work, and there is nothing else to start HAProxy with.
     """
     config = site.settings
     if not site.files.is_known and not listeners(wanted, site.files.variables):
-        return  # it may be one of several files, and invalid on its own
+        return None  # it may be one of several files, and invalid on its own
+    if config.start_haproxy and wanted == site.user_config:
+        return None
     try:
-        if config.start_haproxy:
-            file.swap(wanted, may_replace=(site.user_config,))
-        else:
-            file.validate(wanted)
+        file.validate(wanted)
     except RejectedError as error:
         is_running = bool(files_read_by(config.sockets.existing_master()))
         if config.start_haproxy and not is_running and file.read_good() is None:
             raise ConfigError(f"cannot start haproxy with {file.target}: {error}") from error
         extra = {"file": file.target, "reason": str(error)}
         log.error("haproxy refuses its file: it could not be started again", extra=extra)  # noqa: TRY400
+    except SwapError as error:
+        log.warning("cannot try the configuration", extra={"reason": str(error)})
+    else:
+        return wanted if config.start_haproxy else None
+    return None
+
+
+def write_managed_blocks(site: Site, file: ConfigFile, content: bytes) -> None:
+    """Replace the operator's haproxy.cfg with the validated `content`, unless the file has changed since.
+
+    Call this only once the agent runs, so that a start that fails leaves the file as it was.
+    """
+    try:
+        file.swap(content, may_replace=(site.user_config,), should_validate=False)
     except SwapError as error:
         log.warning("cannot try the configuration", extra={"reason": str(error)})

@@ -79,6 +79,21 @@ def test_a_strict_file_is_taken_over_with_a_new_error_page(site: Site, tmp_path:
     assert "zero-warning" in balancer.log()
 
 
+def test_a_start_whose_agent_fails_leaves_the_own_file_alone(site: Site) -> None:
+    (site.folder / "503.http").write_text("HTTP/1.0 503 Unavailable\r\n\r\n")
+    balancer = site.new_balancer(dict.fromkeys(("listen", "stats-bind", "health-check")))
+    balancer.config.write_text(balancer.fill(f"{STRICT_CONFIG}backend web\nbackend api\n"))
+    balancer.start('[lb]\nbackends = ["web", "api"]', None)
+    site.add_host(flags={"service": f"api={APPLICATION_PORT}"}, application="static")
+    good = balancer.config.with_name(".lb.good")
+    eventually(lambda: good.exists() and "web-1" in good.read_text(), TIMEOUT, balancer.log)
+    balancer.stop_daemon()
+    balancer.settings.write_text('[lb]\nbackends = ["web"]')
+    balancer.flags["http"] = "198.51.100.5:7374"  # not an address of this host
+    assert not balancer.try_start_daemon()
+    assert balancer.config.read_text() == good.read_text()
+
+
 def test_a_deploy_waits_for_the_connections_of_a_tcp_service(site: Site) -> None:
     balancer = site.add_balancer(f'[lb.backend.db]\ntcp_listen = ["{{address}}:{TCP_PORT}"]')
     host = site.add_host(flags={"service": f"db={APPLICATION_PORT}"})

@@ -257,8 +257,7 @@ class Operator(RuleBasedStateMachine):
                     assert self._get("www.test")[1] == str(self.mark), context
                     assert self._get("www.test", "/admin")[0] == 403, context
                 assert ("frontend mine" in config.read_text()) == (served.mode != GENERATED)
-                if self.running is not None:  # the next step must not interrupt an update
-                    assert config.read_bytes() == config.with_name(".lb.good").read_bytes()
+                assert config.read_bytes() == config.with_name(".lb.good").read_bytes()
 
     def _get(self, name: str, path: str = "/") -> tuple[object, str | None]:
         connection = http.client.HTTPConnection(self.balancer.address, HTTP_PORT, timeout=60)
