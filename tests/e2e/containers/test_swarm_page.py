@@ -1,5 +1,6 @@
 """Follows docs/howto/swarm.md on three Docker hosts. test_swarm.py has the page's slow steps."""
 
+from itertools import cycle, product
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,9 @@ pytestmark = [
     pytest.mark.timeout(1200),
 ]
 
+BALANCERS = "10.0.0.1 10.0.0.2"
+"""The hosts on which the page runs load balancers."""
+
 
 def test_stack_starts_drains_a_host_and_serves_https(images: Images, compose_v2: str, tmp_path: Path) -> None:
     with prepared_site(images, tmp_path, compose_v2) as site:
@@ -30,22 +34,39 @@ def test_stack_starts_drains_a_host_and_serves_https(images: Images, compose_v2:
         assert not load.failures, load
 
         with authority_on(site.rig, tmp_path / "pebble") as authority:
-            order_certificates(site, authority)
+            order_certificates(site, authority, [SHOP])
 
 
-def order_certificates(site: SwarmSite, authority: Authority) -> None:
-    """Follow the page about HTTPS. All validations reach the first load balancer."""
+@pytest.mark.soak
+def test_three_balancers_order_five_names(images: Images, compose_v2: str, tmp_path: Path) -> None:
+    names = [SHOP, *(f"site-{number}.example.com" for number in range(4))]
+    with prepared_site(images, tmp_path, compose_v2) as site:
+        site.start()
+        (create,) = blocks(PAGE, "Create the swarm")
+        add_balancers = create[create.index(f"for host in {BALANCERS}") : create.index("docker secret")]
+        site.type(add_balancers.replace(BALANCERS, site.rig.hosts[2].address))
+        site.balancers = site.rig.hosts
+        site.wait_for_rotation()
+
+        site.append("site/lb/lb.toml", "".join(f'"{name}" = "shop"\n' for name in names[1:]))
+        with authority_on(site.rig, tmp_path / "pebble") as authority:
+            for name, host in zip(names, cycle(site.balancers)):
+                authority.resolve(name, host.address)
+            order_certificates(site, authority, names)
+
+
+def order_certificates(site: SwarmSite, authority: Authority, names: list[str]) -> None:
+    """Follow the page about HTTPS, and wait until every load balancer serves every name."""
     (setting,) = blocks(COMPOSE_PAGE, "Serve HTTPS")
     setting += f'acme_directory = "{authority.url}"\nacme_ca_file = "/etc/gossip/ca.pem"\n'
     settings = site.home / "site/lb/lb.toml"
     settings.write_text(settings.read_text().replace("[lb]\n", f"[lb]\n{setting}"))
     site.append("site/lb/ca.pem", ROOT_CA.pem.decode())
-    site.type(*blocks(PAGE, "Serve HTTPS, or change settings"))
-    request = f"curl -fsL --cacert {authority.root} -w '%{{url_effective}}' http://{SHOP}/ --connect-to"
-    wait_until(
-        lambda: all(
-            f"https://{SHOP}/" in site.type(f"{request} ::{host.address}:") for host in site.balancers
-        ),
-        "both load balancers redirect to HTTPS",
-    )
-    assert authority.issued == len(site.balancers)
+    (reload,) = blocks(PAGE, "Serve HTTPS, or change settings")
+    site.type(reload.replace(BALANCERS, " ".join(host.address for host in site.balancers)))
+
+    curl = f"curl -fsL --cacert {authority.root} -w '%{{url_effective}}'"
+    for name, host in product(names, site.balancers):
+        request = f"{curl} --connect-to ::{host.address}: http://{name}/"
+        wait_until(lambda request=request: "https://" in site.type(request), request)
+    assert authority.issued == len(names) * len(site.balancers)
