@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-RELEASE = "0.4.0"
+RELEASE = "0.5.0"
 VERSION_FILE = "version.txt"
 """The file next to this module that stores the version in packages and images, which have no Git repository.
 """

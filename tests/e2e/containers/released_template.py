@@ -1,9 +1,16 @@
-"""An operator's copy of the last release's template, with one line of their own."""
+"""What an operator brings to an upgrade: an edited copy of the last release's template, and certificates."""
+
+import socket
+import ssl
+from pathlib import Path
 
 from tests.e2e.containers.engine import ROOT, Address
+from tests.support.certificates import client_context, issue, write_like_certbot
 from tests.support.urls import urlopen
 
 LAST_RELEASE = "6cbb2d8"
+HTTPS_SETTINGS = '[lb.https]\ncertificates = "/etc/letsencrypt/live"\nlisten = [":8443"]\nredirect = false\n'
+_NAME = "shop.example.com"
 _HEADER = "X-Custom-Template"
 _LAST_FRONTEND_LINE = "    default_backend {{ frontend.backend }}\n"
 
@@ -20,3 +27,19 @@ def uses_custom_template(address: Address) -> bool:
     host, port = address
     with urlopen(f"http://{host}:{port}/", timeout=30) as response:
         return _HEADER in response.headers
+
+
+def write_certificate(letsencrypt: Path) -> str:
+    """Add a new certificate in certbot's layout, and return the certificate."""
+    issued = issue(_NAME)
+    write_like_certbot(letsencrypt, _NAME, issued)
+    return issued.leaf.decode()
+
+
+def serves_certificate(host: str, certificate: str) -> bool:
+    """Return whether the load balancer with `HTTPS_SETTINGS` presents `certificate` with a trusted chain."""
+    with (
+        socket.create_connection((host, 8443), 30) as plain,
+        client_context().wrap_socket(plain, server_hostname=_NAME) as secured,
+    ):
+        return secured.getpeercert(binary_form=True) == ssl.PEM_cert_to_DER_cert(certificate)

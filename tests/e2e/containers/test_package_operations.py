@@ -19,7 +19,13 @@ from tests.e2e.containers.package_harness import (
     install_version,
     run_commands,
 )
-from tests.e2e.containers.released_template import custom_template, uses_custom_template
+from tests.e2e.containers.released_template import (
+    HTTPS_SETTINGS,
+    custom_template,
+    serves_certificate,
+    uses_custom_template,
+    write_certificate,
+)
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -211,7 +217,10 @@ def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(
 ) -> None:
     template = tmp_path / "custom.j2"
     template.write_text(custom_template())
-    docker("cp", str(template), f"{released_site[0].id}:/etc/gossip/")
+    (tmp_path / "lb.toml").write_text(HTTPS_SETTINGS)
+    certificate = write_certificate(tmp_path / "letsencrypt")
+    for name, folder in (("custom.j2", "/etc/gossip"), ("lb.toml", "/etc/gossip"), ("letsencrypt", "/etc")):
+        docker("cp", str(tmp_path / name), f"{released_site[0].id}:{folder}/")
     released_site[0].sh("echo GOSSIP_LB_TEMPLATE=/etc/gossip/custom.j2 >>/etc/gossip/lb.env")
     key = released_site[0].sh("gossip keygen")
     replace_key(released_site, key)
@@ -228,6 +237,7 @@ def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(
             assert [host.sh(settings) for host in released_site] == before
             assert keys_of(released_site[1]) == {key: "2/2"}
             assert uses_custom_template((released_site[0].address, 80))
+            assert serves_certificate(released_site[0].address, certificate)
     show(f"{tally.sent} requests, {tally.failed} failed")
     assert tally.failures == {}
 

@@ -14,7 +14,14 @@ from tests.e2e.containers.build import build_dockerfile
 from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.own_images import wait_for_agent
-from tests.e2e.containers.released_template import LAST_RELEASE, custom_template, uses_custom_template
+from tests.e2e.containers.released_template import (
+    HTTPS_SETTINGS,
+    LAST_RELEASE,
+    custom_template,
+    serves_certificate,
+    uses_custom_template,
+    write_certificate,
+)
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.soak_harness import report
 from tests.support.urls import urlopen
@@ -63,7 +70,8 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
             target, tag=f"{released}-{target}", file=f"{tmp_path}/images/Dockerfile", context=str(tmp_path)
         )
     upgrades = {"haproxy": upgrade_balancer, "web": upgrade_web}
-    with new_site(str(tmp_path / "compose.yaml"), write_template_override(tmp_path)) as site:
+    certificate = write_certificate(tmp_path / "letsencrypt")
+    with new_site(str(tmp_path / "compose.yaml"), write_override(tmp_path)) as site:
         site.environment["IMAGE_PREFIX"] = released
         site.up(web=3)
         eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
@@ -73,14 +81,20 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
             upgrades[service](site, images)
         assert versions(site) == {RELEASE}
         assert uses_custom_template(site.address())
+        address = site.container("haproxy").address
+        assert serves_certificate(address, certificate)
+        renewed = write_certificate(tmp_path / "letsencrypt")
+        eventually(lambda: serves_certificate(address, renewed), what="the renewed certificate is served")
 
 
-def write_template_override(folder: Path) -> str:
-    """Write a Compose file that gives the load balancer a custom template, and return its path."""
-    template, override = folder / "custom.j2", folder / "template.yaml"
-    template.write_text(custom_template())
-    template.chmod(0o644)
-    balancer = {"volumes": [f"{template}:/custom.j2:ro"], "environment": {"GOSSIP_LB_TEMPLATE": "/custom.j2"}}
+def write_override(folder: Path) -> str:
+    """Write a Compose file with the load balancer's template and HTTPS settings, and return its path."""
+    settings, override = folder / "settings", folder / "operator.yaml"
+    settings.mkdir()
+    (settings / "custom.j2").write_text(custom_template())
+    (settings / "lb.toml").write_text(HTTPS_SETTINGS)
+    volumes = [f"{settings}:/etc/gossip:ro", f"{folder}/letsencrypt:/etc/letsencrypt:ro"]
+    balancer = {"volumes": volumes, "environment": {"GOSSIP_LB_TEMPLATE": "/etc/gossip/custom.j2"}}
     override.write_text(json.dumps({"services": {"haproxy": balancer}}))
     return str(override)
 
