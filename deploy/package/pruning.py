@@ -23,7 +23,11 @@ UNUSED_IN_CONTAINERS = (
     *("bdb.py", "cProfile.py", "cgitb.py", "cmd.py", "compileall.py", "modulefinder.py", "profile.py"),
     *("pyclbr.py", "symtable.py", "tabnanny.py", "timeit.py", "trace.py", "zipapp.py", "_osx_support.py"),
     *("asynchat.py", "fileinput.py", "imghdr.py", "mailcap.py", "pipes.py", "poplib.py", "shelve.py"),
-    *("sndhdr.py", "sunau.py", "wave.py", "xdrlib.py", "mime"),
+    *("sndhdr.py", "sunau.py", "wave.py", "xdrlib.py", "mime", "chunk.py", "colorsys.py", "crypt.py"),
+    *("filecmp.py", "graphlib.py", "netrc.py", "pty.py", "py_compile.py", "rlcompleter.py", "robotparser.py"),
+    *("sched.py", "uu.py", "webbrowser.py"),
+    "_sysconfigdata__linux_*",  # a link to the module that Debian's Python loads
+    "RECORD",  # lists the sources, which bytecode has replaced
     # The interpreter has these modules built in.
     *(
         "_bootstrap*.py",
