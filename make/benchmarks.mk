@@ -1,6 +1,6 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-guard bench-accept bench-lb matrix papers mutants
+.PHONY: bench bench-guard bench-accept matrix papers mutants
 
 bench bench-guard bench-accept: $(VENV)/ready peers
 bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (25 min, idle machine)
@@ -11,16 +11,6 @@ bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (
 
 bench-accept:  ## make today's ratios the baseline
 	$(BIN)/python -m benchmarks.comparison bench-guard --accept $(ARGS)
-
-TRAEFIK := 3.7.1
-
-bench-lb: $(VENV)/ready peers .peers/traefik/bin/traefik  ## the load balancer beside Traefik, and its growth (ARGS="--only rest --runs 1"; idle machine)
-	$(BIN)/python -m benchmarks.balancer $(ARGS)
-
-.peers/traefik/bin/traefik:
-	@command -v micromamba >/dev/null || \
-	  { echo "make bench-lb: micromamba, which fetches Traefik, is missing: https://mamba.readthedocs.io says how to install it" >&2; exit 1; }
-	micromamba create -q -y -p $(CURDIR)/.peers/traefik --override-channels -c conda-forge traefik=$(TRAEFIK)
 
 matrix: $(VENV)/ready system-peers .haproxy/3.0/haproxy  ## lost requests beside plain HAProxy, into docs/results/matrix.svg (15 min, root, idle machine)
 	$(BIN)/python -m benchmarks.matrix $(or $(ARGS),--picture docs/results/matrix.svg)

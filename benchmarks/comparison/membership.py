@@ -5,10 +5,10 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from benchmarks.balancer.load import Request, open_loop
 from benchmarks.comparison.cluster import STARTS_PER_SECOND, Agent
 from benchmarks.comparison.contender import ALIVE, FAILED, LEFT
 from benchmarks.comparison.figures import Measurements
+from benchmarks.comparison.load import Request, open_loop
 from benchmarks.comparison.network import unplug
 from benchmarks.comparison.site import PROXY_PORT, Site
 

@@ -6,10 +6,10 @@ import time
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from benchmarks.balancer.load import open_loop
 from benchmarks.comparison.cluster import POLL_INTERVAL, Agent
 from benchmarks.comparison.contender import ALIVE, FAILED
 from benchmarks.comparison.figures import Measurements
+from benchmarks.comparison.load import open_loop
 from benchmarks.comparison.membership import REQUESTS, REQUESTS_PER_SECOND
 from benchmarks.comparison.network import plug_in, unplug
 from benchmarks.comparison.site import PROXY_PORT, Site

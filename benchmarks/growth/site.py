@@ -18,7 +18,7 @@ from contextlib import suppress
 from math import ceil
 from pathlib import Path
 
-from benchmarks.balancer.growth.hosts import Hosts, name_of
+from benchmarks.growth.hosts import Hosts, name_of
 from gossip.wire.address import Address
 from lb.haproxy.api.blocking_socket import send_command
 from tests.support.fake_agents import PORT

@@ -1,6 +1,6 @@
 """Runs one trial inside new namespaces, and prints its figures as JSON.
 
-Usage: ``python -m benchmarks.balancer.growth.trial servers|routes NUMBER``
+Usage: ``python -m benchmarks.growth.trial servers|routes NUMBER``
 """
 
 import json
@@ -12,11 +12,11 @@ import time
 from pathlib import Path
 from statistics import median
 
-from benchmarks.balancer.growth.instruments import StallMeter, cpu_with_children, wakeups
-from benchmarks.balancer.growth.report import Figures
-from benchmarks.balancer.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
+from benchmarks.growth.instruments import StallMeter, cpu_with_children, wakeups
+from benchmarks.growth.report import Figures
+from benchmarks.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from lb.haproxy.api.observer import QUIET_TIME
 from lb.haproxy.api.poll_schedule import FULL_INTERVAL_PER_SERVER
 
@@ -112,7 +112,7 @@ def _request_on_each(connections: list[socket.socket], host: str) -> None:
 def main(kind: str, size: str) -> None:
     """Run the trial. When this process exits, the kernel kills all other processes in its PID namespace."""
     if os.getpid() != 1:
-        sys.exit("a trial needs its own namespaces: run 'python -m benchmarks.balancer.growth'")
+        sys.exit("a trial needs its own namespaces: run 'python -m benchmarks.growth'")
     raise_loopback()
     measure = {"servers": measure_servers, "routes": measure_routes}[kind]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:

@@ -1,4 +1,4 @@
-"""``python -m benchmarks.balancer.growth``: measure gossip-lb and HAProxy from 10 to 10,000 servers.
+"""``python -m benchmarks.growth``: measure gossip-lb and HAProxy from 10 to 10,000 servers.
 
 This needs `haproxy` on the PATH, and permission to create network namespaces.
 """
@@ -9,9 +9,9 @@ import subprocess
 import sys
 from collections.abc import Sequence
 
-from benchmarks.balancer.growth.report import Figures, report
-from benchmarks.balancer.growth.site import MAX_SERVERS
 from benchmarks.comparison.namespace import isolating_command
+from benchmarks.growth.report import Figures, report
+from benchmarks.growth.site import MAX_SERVERS
 from tests.support.paths import ROOT
 
 TRIAL_TIMEOUT = 600.0
@@ -41,7 +41,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _parse(arguments: list[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.balancer.growth", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.growth", description=__doc__)
     numbers = "comma-separated numbers of {}, or '' for none [default: %(default)s]"
     parser.add_argument(
         "--sizes", type=_numbers, default="10,100,1000,5000,10000", help=numbers.format("servers")
@@ -60,7 +60,7 @@ def _numbers(text: str) -> list[int]:
 
 def _run_trial(isolate: Sequence[str], kind: str, size: int) -> Figures | None:
     """Run one trial in its own namespaces. Return None if it fails."""
-    command = [*isolate, sys.executable, "-m", "benchmarks.balancer.growth.trial", kind, str(size)]
+    command = [*isolate, sys.executable, "-m", "benchmarks.growth.trial", kind, str(size)]
     try:
         done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, timeout=TRIAL_TIMEOUT, check=True)
     except subprocess.SubprocessError:

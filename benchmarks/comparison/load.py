@@ -1,22 +1,20 @@
 """An open-loop load generator that records every request.
 
 Requests start on a fixed schedule, however long the responses take. Each request uses a new connection and
-is never repeated. All times are Unix times, because they are compared with the times of Docker's events.
+is never repeated. All times are Unix times.
 """
 
 import os
 import threading
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import cycle, takewhile
+from itertools import cycle
 
 import trio
 
-from benchmarks.balancer.report import LATENESS, Sample
 from lb.demo.http import END_OF_HEAD, HttpError, parse_response_head
-from tests.e2e.containers.engine import Address, Container
 from tests.support.waiting import eventually
 
 REQUEST_TIMEOUT = 5.0
@@ -24,6 +22,8 @@ REQUEST_TIMEOUT = 5.0
 POLL_INTERVAL = 0.05
 """Seconds between polls of the recorded requests. It does not limit the precision of any figure."""
 POST_BODY = "order=1"
+
+Address = tuple[str, int]
 
 
 @dataclass(frozen=True)
@@ -43,18 +43,11 @@ class Request:
 
 @dataclass
 class Exchange:
-    """One request and its outcome so far.
-
-    `lateness` is the number of seconds by which the generator missed its schedule. When the exchange has
-    ended, either `server` names the container that responded with 200, or `failure` gives the reason.
-    """
+    """One request and its outcome so far. `failure` is the reason why the request has failed, or ""."""
 
     request: Request
     sent: float
-    lateness: float
-    connected: float | None = None
     ended: float | None = None
-    server: str = ""
     failure: str = ""
 
 
@@ -64,28 +57,10 @@ class Load:
     def __init__(self) -> None:
         self.exchanges: list[Exchange] = []
 
-    def sent_since(self, since: float) -> Iterator[Exchange]:
-        """Yield the requests that were sent after `since`, newest first."""
-        return takewhile(lambda each: each.sent > since, reversed(self.exchanges))
-
-    def wait_until_serving(self, containers: Iterable[Container]) -> None:
-        """Wait until each of the containers has responded to a request that is sent from now on."""
-        since, names = time.time(), {container.id for container in containers}
-
-        def missing() -> set[str]:
-            return names - {each.server for each in self.sent_since(since)}
-
-        eventually(lambda: not missing(), what=lambda: f"{missing()} get requests", interval=POLL_INTERVAL)
-
     def wait_for_responses(self, sent_before: float) -> None:
         """Wait until all requests that were sent before the time `sent_before` have ended."""
         pending = [each for each in self.exchanges if each.ended is None and each.sent < sent_before]
         eventually(lambda: all(each.ended for each in pending), what="requests end", interval=POLL_INTERVAL)
-
-
-def lateness(contender: str, exchanges: Iterable[Exchange], part: str) -> Sample:
-    """Return the longest time by which the generator missed its schedule for one of the `exchanges`."""
-    return Sample(LATENESS, contender, max((each.lateness for each in exchanges), default=0.0), part)
 
 
 @contextmanager
@@ -100,10 +75,10 @@ def open_loop(address: Address, rate: float, requests: Sequence[Request] = (Requ
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
             for number, request in enumerate(cycle(requests)):
-                await trio.sleep_until(due := began + number / rate)
+                await trio.sleep_until(began + number / rate)
                 if stopped.is_set():
                     break
-                load.exchanges.append(exchange := Exchange(request, time.time(), trio.current_time() - due))
+                load.exchanges.append(exchange := Exchange(request, time.time()))
                 nursery.start_soon(_perform, address, exchange)
             nursery.cancel_scope.cancel()
 
@@ -118,14 +93,12 @@ def open_loop(address: Address, rate: float, requests: Sequence[Request] = (Requ
 
 async def _perform(address: Address, exchange: Exchange) -> None:
     """Send the request of `exchange`, and record the outcome in it."""
-    server = ""
     try:
         with trio.fail_after(REQUEST_TIMEOUT), trio.socket.socket() as connection:
             await connection.connect(address)
-            exchange.connected = time.time()
             stream = trio.SocketStream(connection)
             await stream.send_all(exchange.request.encode())
-            server = _server_of(b"".join([chunk async for chunk in stream]))
+            _check_response(b"".join([chunk async for chunk in stream]))
     except trio.TooSlowError:
         exchange.failure = "timed out"
     except trio.BrokenResourceError:
@@ -135,11 +108,10 @@ async def _perform(address: Address, exchange: Exchange) -> None:
     except HttpError as error:
         exchange.failure = str(error)
     exchange.ended = time.time()
-    exchange.server = server  # last, so that another thread never sees a server without `ended`
 
 
-def _server_of(response: bytes) -> str:
-    """Return the name of the container that sent `response`. Raise HttpError unless it is a complete 200."""
+def _check_response(response: bytes) -> None:
+    """Raise HttpError unless `response` is a complete 200."""
     head, separator, body = response.partition(END_OF_HEAD)
     if not separator:
         raise HttpError("no response")
@@ -148,4 +120,3 @@ def _server_of(response: bytes) -> str:
         raise HttpError(f"status {parsed.status}")
     if len(body) < parsed.length:
         raise HttpError("incomplete response")
-    return parsed.server

@@ -1,1 +1,0 @@
-"""The CPU time of everyday work, relative to an earlier commit."""
