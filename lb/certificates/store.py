@@ -33,8 +33,6 @@ from lb.certificates.pem import KeyPair
 from lb.certificates.selection import Certificate, CertificateSet, Trust, defect, format_time, keep, select
 from lb.system.file_watch import WatchedFiles, stamps_of
 
-__all__ = ["Automatic", "Certificate", "CertificateSet", "CertificateStore"]
-
 log = logging.getLogger("lb")
 
 MAX_CERTIFICATES = 500

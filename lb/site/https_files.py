@@ -22,7 +22,8 @@ from gossip.safe_read import read_bounded
 from lb.certificates.acme import account_paths, acme_thumbprint, find_account_thumbprints
 from lb.certificates.copies import Copies
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
-from lb.certificates.store import Automatic, Certificate, CertificateSet, CertificateStore
+from lb.certificates.selection import Certificate, CertificateSet
+from lb.certificates.store import Automatic, CertificateStore
 from lb.haproxy.render.https import Https, HttpsSettings
 from lb.system.file_watch import WatchedFiles, stamps_of
 

@@ -11,7 +11,6 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.observer import WorkerObserver
 from lb.haproxy.api.server_commands import (
     ServerChange,
-    Version,
     commands,
     delete_command,
     enable_checks,
@@ -27,13 +26,10 @@ from lb.haproxy.api.server_table import (
     digest_command,
     parse_digest,
     parse_identity,
-    parse_version,
 )
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import DIGEST_VARIABLE
 from lb.policy.view import ServerName, WorkerIdentity
-
-__all__ = ["RuntimeApi", "WorkerIdentity"]
 
 MAX_BATCH = 100
 """The maximum number of commands in one line. A line of 100 commands was measured at 1.3 ms."""
@@ -87,14 +83,6 @@ class RuntimeApi:
             HAProxyError: the worker does not respond, or the response is invalid.
         """
         return await self._reader.read(backends, variables)
-
-    async def version(self) -> Version:
-        """Return the worker's HAProxy version, or (0, 0) if the worker does not report a version.
-
-        Raises:
-            UnreachableError: the worker does not respond.
-        """
-        return parse_version(await self._socket.ask("show info"))
 
     async def servers_table(self) -> str:
         """Return the raw response to ``show servers state``."""

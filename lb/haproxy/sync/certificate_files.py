@@ -23,7 +23,6 @@ from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
 from lb.certificates.pem import is_truncated
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.runtime import WorkerIdentity
 from lb.haproxy.config.certificate_paths import (
     CertificateReference,
     companions,
@@ -34,6 +33,7 @@ from lb.haproxy.config.includes import FileSet, IncludedFile, read_file_set
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.inspection import environment, files_read_by, working_directory
 from lb.haproxy.sync.worker_record import START_MARGIN, started_after_change
+from lb.policy.view import WorkerIdentity
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
 from lb.system.file_watch import Stamps, WatchedFiles, stamps_of
