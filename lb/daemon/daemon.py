@@ -76,7 +76,7 @@ class Daemon:
         self._outages = OutageMonitor(haproxy, self._note_start)
         self._supervisor = make_supervisor(config, haproxy, self._prepare_start, self._outages.note_exit)
         trigger = DecisionTrigger()
-        target = SyncTarget(file, haproxy, is_user_managed=False, review=trigger.review)
+        target = SyncTarget(file, haproxy, review=trigger.review)
         self._applier = applier = ConfigApplier(
             target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )

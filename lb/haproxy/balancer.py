@@ -233,18 +233,13 @@ class HAProxyBalancer:
         """Render `plan` ahead of `use_renderer`, which would block the event loop on a large site."""
         self._prepared = renderer, plan, await offload(len(self._servers), _render, renderer, plan)
 
-    def use_renderer(
-        self,
-        renderer: ConfigRenderer,
-        reason: str | None = "configuration reloaded",
-        plan: Plan | None = None,
-    ) -> None:
-        """Render `plan`, or else the current plan, and all later plans with another template or settings.
+    def use_renderer(self, renderer: ConfigRenderer, reason: str | None, plan: Plan) -> None:
+        """Render `plan` and all later plans with another template or settings.
 
         Without a `reason`, HAProxy keeps its configuration until the next plan.
         """
         self._renderer = renderer
-        self._use_plan(self._plan if plan is None else plan)
+        self._use_plan(plan)
         if reason is None:
             return
         prepared, self._prepared = self._prepared, None

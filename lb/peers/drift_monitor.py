@@ -21,12 +21,12 @@ from msgspec import Struct
 
 from gossip.errors import LocalProtocolError
 from gossip.settings.duration import Seconds
-from lb.peers.drain_replication import peer_query
+from lb.peers.drain_replication import peer_balancers, peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
 from lb.system.offload import offload
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from gossip.agent.agent import Agent
     from gossip.serf.queries import IncomingQuery
@@ -49,21 +49,15 @@ class DigestMessage(Struct, frozen=True, array_like=True):
 
 
 class DriftMonitor:
-    """Compares the local server list with those of the balancers that `peers` returns.
+    """Compares the local server list with those of the other balancers that are alive.
 
     `role` is the ``role`` tag that makes a member a server. Balancers that use another role are ignored.
     """
 
     def __init__(
-        self,
-        agent: Agent,
-        peers: Callable[[], Collection[str]],
-        role: str,
-        backends: Callable[[], Sequence[str]],
-        grace_period: float,
+        self, agent: Agent, role: str, backends: Callable[[], Sequence[str]], grace_period: float
     ) -> None:
         self._agent = agent
-        self._peers = peers
         self._role = role.encode("utf-8", "surrogateescape")
         self._backends = backends
         self._digests = ServerDigests(grace_period)
@@ -76,7 +70,7 @@ class DriftMonitor:
     @property
     def drifted(self) -> dict[str, float]:
         """The balancers that have drifted, and since when (Trio's time)."""
-        self._digests.retain(self._peers())
+        self._digests.retain(peer_balancers(self._agent))
         return self._digests.drifted
 
     def note(self, config: ParsedConfig) -> None:
@@ -112,7 +106,7 @@ class DriftMonitor:
             respondents.remove(self._respond)
 
     async def _query_peers(self) -> None:
-        peers = self._peers()
+        peers = peer_balancers(self._agent)
         self._digests.mark_queried(trio.current_time())
         if self._own is None or not peers:
             return
@@ -141,7 +135,7 @@ class DriftMonitor:
             message = msgspec.msgpack.decode(payload, type=DigestMessage)
         except (msgspec.MsgspecError, ValueError, RecursionError):
             return False  # the sender is not gossip-lb
-        if message.role != self._role or name not in self._peers():
+        if message.role != self._role or name not in peer_balancers(self._agent):
             return False
         now = trio.current_time()
         reported = ListDigests(message.by_position, message.by_name)

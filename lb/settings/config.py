@@ -546,7 +546,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             config = msgspec.structs.replace(config, user=user, group=group)
         return config
 
-    def plan(self, *, allow_loopback: bool = False) -> PlanConfig:
+    def plan(self) -> PlanConfig:
         """Return the rules that decide which members become servers. The caller adds its own listeners."""
         render = self.render
         return PlanConfig(
@@ -559,7 +559,6 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             backend_tag=self.backend_tag,
             backends=self.backends,
             allowed_networks=parse_networks(self.allowed_networks),
-            allow_loopback=allow_loopback,
             max_unavailable=self.max_unavailable,
             max_unavailable_by_backend={
                 name: max_unavailable_text(table.max_unavailable)

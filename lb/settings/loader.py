@@ -168,10 +168,9 @@ def load_haproxy_access(
 
 
 def lb_warnings(
-    overrides: Mapping[str, object], config: AgentConfig, environ: Mapping[str, str] | None = None
+    overrides: Mapping[str, object], config: AgentConfig, environ: Mapping[str, str]
 ) -> list[str]:
     """Return warnings about the agent's `config` and about unknown environment variables."""
-    environ = os.environ if environ is None else environ
     unknown = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX)
     return [*config_warnings(overrides, config, environ), *map(FOREIGN_VARIABLE.format, unknown)]
 

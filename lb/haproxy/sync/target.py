@@ -28,19 +28,12 @@ class SyncTarget:
         admin_states: which servers are drained.
     """
 
-    def __init__(
-        self,
-        file: ConfigFile,
-        haproxy: HAProxy,
-        *,
-        is_user_managed: bool,
-        review: Callable[[], Awaitable[None]],
-    ) -> None:
+    def __init__(self, file: ConfigFile, haproxy: HAProxy, *, review: Callable[[], Awaitable[None]]) -> None:
         """Create the owners. `AdminStates` explains `review`."""
         store = WorkerRecordStore(file)
         self.file = file
         self.haproxy = haproxy
-        self.changes = ChangeDetector(file, is_user_managed=is_user_managed)
+        self.changes = ChangeDetector(file, is_user_managed=False)
         self.running = RunningConfig(file, haproxy, store)
         self.certificates = CertificateFiles(file, haproxy)
         self.admin_states = AdminStates(haproxy, store, review)

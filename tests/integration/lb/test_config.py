@@ -27,7 +27,7 @@ def test_defaults_match_the_documentation() -> None:
     assert config.deployment.min_reload_interval == 5
     assert config.settle.quiet == 0.5
     assert config.render.stats_bind == "127.0.0.1:8404"
-    assert not config.plan(allow_loopback=False).allow_loopback
+    assert not config.plan().allow_loopback
     assert config.read_template() is None
 
 

@@ -29,7 +29,7 @@ def sync_target(
     site: HAProxySite, file: ConfigFile | None = None, review=trio.lowlevel.checkpoint
 ) -> SyncTarget:
     file = file or ConfigFile(site.config, Validator())
-    return SyncTarget(file, site.haproxy, is_user_managed=False, review=review)
+    return SyncTarget(file, site.haproxy, review=review)
 
 
 def make_applier(target: SyncTarget, settings: ApplierSettings = QUICK, last_alert=str) -> ConfigApplier:

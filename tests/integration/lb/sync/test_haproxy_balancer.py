@@ -101,7 +101,9 @@ async def test_renderer_that_loses_servers_is_rejected_until_it_is_replaced(site
     await balancer.apply(plan_of("a"))
     before = applier.desired
     balancer.use_renderer(
-        Renderer(site.render_config, "global\n    setenv LB_DIGEST {{ digest }}\nbackend web\n")
+        Renderer(site.render_config, "global\n    setenv LB_DIGEST {{ digest }}\nbackend web\n"),
+        "changed",
+        plan_of("a"),
     )
     assert (applier.desired, applier.status.blocker) == (before, Blocker.RENDER_FAILED)
     assert caplog.messages == ["cannot render a configuration: keeping the current one"]

@@ -245,7 +245,8 @@ async def test_each_request_gets_to_the_backend_of_its_host_and_longest_path(
             MemberFact(name, MemberStatus.ALIVE, HOST, {"role": "backend", "port": str(port), "for": name})
             for name, port in ports.items()
         ]
-        content = Renderer(config.render).render(plan_members(facts, config.plan(allow_loopback=True)).plan)
+        rules = replace(config.plan(), allow_loopback=True)
+        content = Renderer(config.render).render(plan_members(facts, rules).plan)
         async with site.running(content):
             found = {
                 route: await answer(site, *route)

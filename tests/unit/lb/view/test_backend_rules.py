@@ -29,9 +29,8 @@ NEITHER = (
 )
 def test_ejection_needs_the_setting(layout, line, affinity):
     config = parse_config(layout.format(line).encode())
-    default, on, off = (read_rules(config, {"web": setting})["web"] for setting in (None, True, False))
-    assert default.affinity is affinity
-    assert not default.may_eject
+    on, off = (read_rules(config, {"web": setting})["web"] for setting in (True, False))
+    assert on.affinity is off.affinity is affinity
     assert on.may_eject
     assert not off.may_eject
 
@@ -49,10 +48,10 @@ def test_ejection_needs_the_setting(layout, line, affinity):
 def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
     config = parse_config(f"listen own\n    {rule}\n".encode())
     assert backends_with_own_fallback(config) == backends
-    rules = read_rules(config, dict.fromkeys(("own", "web", "api")))
+    rules = read_rules(config, dict.fromkeys(("own", "web", "api"), False))
     assert {name for name, each in rules.items() if each.has_own_fallback} == backends
 
 
 @pytest.mark.parametrize("config", [None, parse_config(b"")])
 def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
-    assert read_rules(config, {"web": None}) == {"web": BackendRules()}
+    assert read_rules(config, {"web": False}) == {"web": BackendRules()}
