@@ -37,43 +37,33 @@ class HAProxyBalancer:
     """Renders each plan with `renderer`, and has `applier` apply the result to `target`."""
 
     def __init__(self, renderer: ConfigRenderer, applier: ConfigApplier, target: SyncTarget) -> None:
+        self.servers: dict[ServerName, Server] = {}  # of the current plan; replaced, and never modified
+        self.config: ParsedConfig | None = None  # the configuration that was last requested
         self._renderer = renderer
         self._applier = applier
         self._target = target
         self._plan = Plan(())
-        self._servers: dict[ServerName, Server] = {}  # replaced with each plan, and never modified
         self._requests = 0  # counts the plans and renderers, so that only the newest result is used
         self._prepared: tuple[ConfigRenderer, Plan, ParsedConfig | RenderError] | None = None
         self._healths: Mapping[Server, Health] = {}
-        self._config: ParsedConfig | None = None  # the configuration that was last requested
         self._held = HeldServers()
         target.admin_states.keep_drains_until_decided()
 
-    @property
-    def servers(self) -> Mapping[ServerName, Server]:
-        """The servers of the current plan, by their names in HAProxy."""
-        return self._servers
-
-    @property
-    def config(self) -> ParsedConfig | None:
-        """The configuration that was last requested, if any."""
-        return self._config
-
     async def apply(self, plan: Plan) -> None:
         """Request the configuration for `plan`. If it cannot be rendered, the current one stays."""
-        self._target.admin_states.note_plan(self._use_plan(plan), self._servers)
-        request, size = self._requests, len(self._servers)
+        self._target.admin_states.note_plan(self._use_plan(plan), self.servers)
+        request, size = self._requests, len(self.servers)
         rendered = await offload(size, _render, self._renderer, plan)
         if request == self._requests:  # otherwise `use_renderer` has requested a newer one meanwhile
             self._request(plan, rendered)
 
     def _use_plan(self, plan: Plan) -> Collection[ServerName]:
         """Make `plan` the current plan, and return the servers that it removes or changes."""
-        outdated, servers = _names(self._plan.without(plan)), self._servers.copy()
+        outdated, servers = _names(self._plan.without(plan)), self.servers.copy()
         for name in outdated:
             del servers[name]
         servers.update((each.full_name, each) for each in plan.without(self._plan))
-        self._plan, self._servers = plan, servers
+        self._plan, self.servers = plan, servers
         self._requests += 1
         return outdated
 
@@ -100,7 +90,7 @@ class HAProxyBalancer:
         )
 
     def _proxy(self, backend: str) -> Proxy | None:
-        return self._config.proxies.get(backend) if self._config else None
+        return self.config.proxies.get(backend) if self.config else None
 
     def _has_waits(self, backend: str) -> bool:
         proxy = self._proxy(backend)
@@ -120,9 +110,9 @@ class HAProxyBalancer:
 
     def _may_abort_requests(self, backend: str) -> bool:
         """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""
-        if self._config is None:
+        if self.config is None:
             return True
-        return backend in self._config.proxies and self._config.proxies[backend].aborts_requests
+        return backend in self.config.proxies and self.config.proxies[backend].aborts_requests
 
     async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Mark the servers DOWN, so that HAProxy ignores their cookies until their next checks pass."""
@@ -179,7 +169,7 @@ class HAProxyBalancer:
     ) -> dict[ServerName, ServerView]:
         """Return the servers of `view` with the fields that the current worker cannot report."""
         disabled = self._target.admin_states.disabled
-        proxies = self._config.proxies if self._config else {}
+        proxies = self.config.proxies if self.config else {}
         settings = {backend: _check_settings(proxy) for backend, proxy in proxies.items()}
         servers = dict.fromkeys(old_requests, ServerView(Traffic.DRAINED)) | dict(view.servers)
         for name, server in servers.items():
@@ -201,7 +191,7 @@ class HAProxyBalancer:
             return self._healths
         manual = await self._target.admin_states.set_by_operator()
         ours = await self._target.admin_states.set_by_policy()
-        self._healths = await offload(len(self._servers), self._read_healths, view.servers, manual, ours)
+        self._healths = await offload(len(self.servers), self._read_healths, view.servers, manual, ours)
         return self._healths
 
     def _read_healths(
@@ -231,7 +221,7 @@ class HAProxyBalancer:
 
     async def prepare_renderer(self, renderer: ConfigRenderer, plan: Plan) -> None:
         """Render `plan` ahead of `use_renderer`, which would block the event loop on a large site."""
-        self._prepared = renderer, plan, await offload(len(self._servers), _render, renderer, plan)
+        self._prepared = renderer, plan, await offload(len(self.servers), _render, renderer, plan)
 
     def use_renderer(self, renderer: ConfigRenderer, reason: str | None, plan: Plan) -> None:
         """Render `plan` and all later plans with another template or settings.
@@ -253,7 +243,7 @@ class HAProxyBalancer:
             log.error("cannot render a configuration: keeping the current one", extra=extra)
             self._applier.want(config)
             return
-        self._config = config
+        self.config = config
         if self._held.servers:
             self._pass_holds_on()
         self._applier.want(DesiredConfig(config, plan.reason, plan.settled_in))

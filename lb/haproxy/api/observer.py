@@ -64,6 +64,7 @@ class WorkerObserver:
 
     Attributes:
         latest: the result of the last poll. Its identity is None if that poll has failed.
+        last_reading: the last reading that succeeded. During a deploy, it is newer than the last poll.
         listeners: are called with the result of each poll, while some task is waiting in `next_view`.
         error_rates: are updated with each reading.
         hidden: the servers that count as deleted, and that views omit once they have no requests.
@@ -71,11 +72,11 @@ class WorkerObserver:
 
     def __init__(self, socket: CommandSocket) -> None:
         self.latest = WorkerView()
+        self.last_reading = WorkerView()
         self.listeners: list[Callable[[WorkerView], Awaitable[None]]] = []
         self.error_rates = ErrorRates()
         self.hidden: frozenset[ServerName] = frozenset()
         self._socket = socket
-        self._view = WorkerView()  # the last reading that succeeded
         self._failure: tuple[float, HAProxyError] | None = None  # the start of the last reading, if it failed
         self._activity: dict[str, int] = {}  # a hash of the activity in the last response to each command
         self._backends: dict[str, _Backend] = {}  # as they were when their servers were read
@@ -86,11 +87,6 @@ class WorkerObserver:
         self._reading = trio.Lock()
         self._polling = trio.Lock()  # the task that has waited longest polls for all
         self._pause = trio.CancelScope()
-
-    @property
-    def last_reading(self) -> WorkerView:
-        """The last reading that succeeded. During a deploy, it is newer than the last poll."""
-        return self._view
 
     async def view(
         self, *, newer_than: float | None = None, backends: Collection[str] | None = None
@@ -107,14 +103,14 @@ class WorkerObserver:
             if self._failure is not None and self._failure[0] > since:
                 raise self._failure[1]
             if self._is_newer(since, backends):
-                return self._view
+                return self.last_reading
             start, self._failure = trio.current_time(), None
             try:
                 await self._read(backends)
             except HAProxyError as error:
                 self._failure = start, error
                 raise
-            return self._view
+            return self.last_reading
 
     async def next_view(self, interval: float) -> WorkerView:
         """Poll every `interval` seconds, and return the next result.
@@ -154,16 +150,16 @@ class WorkerObserver:
                 self._active_at, self._all_polled_at = self._polled_at, -math.inf
                 identity = None
             else:
-                identity = self._view.identity
+                identity = self.last_reading.identity
         if not self._is_quiet() or self._polled_at >= self.latest.taken_at + QUIET_TIME:
-            self.latest = replace(self._view, identity=identity, taken_at=self._polled_at)
+            self.latest = replace(self.last_reading, identity=identity, taken_at=self._polled_at)
             for listener in self.listeners:
                 await listener(self.latest)
 
     async def _read_what_is_due(self) -> None:
         due = due_reading(
             self._polled_at,
-            len(self._view.servers),
+            len(self.last_reading.servers),
             all_polled_at=self._all_polled_at,
             active_polled_at=self._servers_polled_at,
         )
@@ -178,7 +174,7 @@ class WorkerObserver:
             for name, each in _parse_backends(table).items()
             if each.has_sessions or each != self._backends.get(name)
         ]
-        if parse_identity(info) != self._view.identity:
+        if parse_identity(info) != self.last_reading.identity:
             await self._read_all()
         elif due is Due.ACTIVE_SERVERS and (active or self._is_urgent()):
             self._servers_polled_at = self._polled_at
@@ -194,8 +190,10 @@ class WorkerObserver:
         info, table = await self._ask_for_activity(show_stat.COMMAND)
         self._all_polled_at = self._servers_polled_at = start
         if unless_quiet and self._is_quiet():
-            if self._view.servers is self.latest.servers:  # a new object says that the servers were read
-                self._view = replace(self._view, servers=dict(self._view.servers))
+            if (
+                self.last_reading.servers is self.latest.servers
+            ):  # a new object says that the servers were read
+                self.last_reading = replace(self.last_reading, servers=dict(self.last_reading.servers))
             return
         await self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
@@ -204,7 +202,7 @@ class WorkerObserver:
         """Return False if a backend is unknown, or the worker is new and may number its backends anew."""
         if not all(name in self._backends for name in backends):
             return False
-        start, last = trio.current_time(), self._view
+        start, last = trio.current_time(), self.last_reading
         commands = (f"show stat {self._backends[name].number} 6 -1" for name in backends)
         response = await self._socket.ask(";".join(("show info", *commands)))
         info, *tables = response.split("\n\n")
@@ -229,7 +227,7 @@ class WorkerObserver:
                 view, servers={name: each for name, each in view.servers.items() if name not in idle}
             )
         await offload(len(view.servers), self.error_rates.observe, view)
-        self._view = view
+        self.last_reading = view
 
     def _is_quiet(self) -> bool:
         """Return whether the latest poll still describes the worker, and no task needs every poll."""

@@ -69,7 +69,7 @@ class AdminStates:
         self._store = store
         self._review = review
         self._drained: frozenset[ServerName] = frozenset()  # by the policy
-        self._disabled: frozenset[ServerName] = frozenset()  # by the policy, for holds
+        self.disabled: frozenset[ServerName] = frozenset()  # should be in maintenance, for holds
         self._when_idle: frozenset[ServerName] = frozenset()  # maintenance would abort their requests
         self._fallbacks: frozenset[ServerName] = frozenset()  # leave maintenance as DOWN
         self._undecided: frozenset[ServerName] | None = None  # keep their maintenance; None stands for all
@@ -105,11 +105,6 @@ class AdminStates:
         with self._noticing_changes():
             self._drained, self._awaits_decision = frozenset(servers), False
 
-    @property
-    def disabled(self) -> frozenset[ServerName]:
-        """The servers that should be in maintenance."""
-        return self._disabled
-
     def disable(
         self,
         servers: Iterable[ServerName],
@@ -124,7 +119,7 @@ class AdminStates:
         get no request before they have passed a health check.
         """
         self._fallbacks = frozenset(fallbacks)
-        self._disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
+        self.disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
         self._undecided, self._awaits_decision = frozenset(undecided), False
         self.invalidate()
 
@@ -139,7 +134,7 @@ class AdminStates:
 
     async def _to_disable(self, record: WorkerRecord) -> set[ServerName]:
         undecided = set(record.disabled) if self._undecided is None else {*self._undecided, *self._removed}
-        wanted = {*self._disabled, *undecided.intersection(record.disabled)}
+        wanted = {*self.disabled, *undecided.intersection(record.disabled)}
         wanted = wanted.difference(record.retired) | self._absent
         if waiting := (self._when_idle | self._absent).difference(record.disabled):
             servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
@@ -202,7 +197,7 @@ class AdminStates:
         """Return the backends in which a reconciliation may have to set a state, and those of `also`."""
         record = await self._store.read()
         names = self.drained.union(
-            self._disabled, self._unconfirmed, record.drained, record.in_transition, dict(record.manual)
+            self.disabled, self._unconfirmed, record.drained, record.in_transition, dict(record.manual)
         )
         return {name.backend for name in (*names.intersection(self._present or ()), *record.retired, *also)}
 

@@ -56,17 +56,12 @@ class ChangeDetector:
 
     def __init__(self, file: ConfigFile, *, is_user_managed: bool) -> None:
         self.is_user_managed = is_user_managed
+        self.expected: bytes | None = None  # what haproxy.cfg should contain; None until it is inspected
         self._file = file
-        self._expected: bytes | None = None
         self._saved: tuple[bytes | None, ...] = ()  # edited contents that may be replaced without loss
         self._last_change: ExternalChange | None = None
         self._logged_difference = ""
         self._block_losses = 0
-
-    @property
-    def expected(self) -> bytes | None:
-        """The content that haproxy.cfg should have, or None before the first inspection."""
-        return self._expected
 
     @property
     def has_pending_edit(self) -> bool:
@@ -102,14 +97,14 @@ class ChangeDetector:
             ChangedError: another process has just changed the file.
             SwapError: HAProxy rejects `content`, or it cannot be written.
         """
-        may_replace = (self._expected, *self._saved)
+        may_replace = (self.expected, *self._saved)
         swapped = await trio.to_thread.run_sync(lambda: self._file.swap(content, may_replace=may_replace))
-        self._expected = content
+        self.expected = content
         return swapped
 
     def accept_edit(self, content: bytes) -> None:
         """Allow `content` to be replaced, because the next configuration includes the operator's edit."""
-        self._expected = content
+        self.expected = content
 
     def forget_changes(self) -> None:
         """Forget the manual edits, because they have been undone."""
@@ -117,23 +112,23 @@ class ChangeDetector:
 
     def _inspect_file(self, desired: bytes) -> tuple[bytes | None, ExternalChange | None]:
         content = self._file.read()
-        if self._expected is None:
-            self._expected = FileOnDisk(content, self._file.read_good()).left
-        for known in (desired, self._expected):
+        if self.expected is None:
+            self.expected = FileOnDisk(content, self._file.read_good()).left
+        for known in (desired, self.expected):
             if content == known:
-                self._expected = known  # unlike the copy from the disk, this object is quick to look up
+                self.expected = known  # unlike the copy from the disk, this object is quick to look up
                 return known, None
         return content, ExternalChange(self._classify(content))
 
     def _classify(self, content: bytes | None) -> ChangeKind:
         if self.is_user_managed:
-            if not has_same_user_lines(content, self._expected):
+            if not has_same_user_lines(content, self.expected):
                 return ChangeKind.USER_EDIT
             if content is not None and not has_managed_block(content):
                 self._note_removed_blocks(content)
                 return ChangeKind.BLOCKS_REMOVED
         if content not in self._saved:
-            back_up_edit(self._file, self._expected, content)
+            back_up_edit(self._file, self.expected, content)
             self._saved = (content,)
         if content is None:
             return ChangeKind.REMOVED
