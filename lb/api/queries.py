@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from lb.controller import Controller
     from lb.haproxy.balancer import HAProxyBalancer
     from lb.haproxy.config.parsed_config import ParsedConfig
-    from lb.haproxy.files.history import History, HistoryEntry
+    from lb.haproxy.files.history import History
     from lb.haproxy.sync.applier import ConfigApplier
     from lb.haproxy.sync.target import SyncTarget
     from lb.status.reporter import StatusReporter
@@ -163,7 +163,8 @@ class QueryHandlers:
         positions = [by_id[history_id] for history_id in ids]
         first, last = (positions[0] - 1, positions[0]) if len(positions) == 1 else positions
         contents = [
-            await self._content(entries[position]) if position >= 0 else b"" for position in (first, last)
+            await trio.to_thread.run_sync(self._history.content, entries[position]) if position >= 0 else b""
+            for position in (first, last)
         ]
         if None in contents:
             lost = entries[first if contents[0] is None else last]
@@ -171,6 +172,3 @@ class QueryHandlers:
         names = (str(entries[first].id) if first >= 0 else "nothing", str(entries[last].id))
         before, after = (content or b"" for content in contents)
         return as_json({"diff": await trio.to_thread.run_sync(unified, before, after, names)})
-
-    async def _content(self, entry: HistoryEntry) -> bytes | None:
-        return await trio.to_thread.run_sync(self._history.content, entry)

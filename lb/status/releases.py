@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.drain.health_query import HealthLine, Severity
 from gossip.phrases import counted
 from lb.status.backends import MAX_NAMES, named
 
@@ -50,12 +49,10 @@ def has_deploys(decisions: PolicySnapshot) -> bool:
     return any(member.releases or member.holds for member in decisions.members.values())
 
 
-def stopped_line(stopped: StoppedRelease) -> HealthLine:
+def stopped_text(stopped: StoppedRelease) -> str:
     """Return the statement that further deploys of a release are rejected."""
     backend, release, hosts = stopped
-    return HealthLine(
-        Severity.WARNING, f"{backend}: release {release} is stopped, because it failed on {named(hosts)}"
-    )
+    return f"{backend}: release {release} is stopped, because it failed on {named(hosts)}"
 
 
 def _without_unnamed(backend: str, counts: Counter[str]) -> BackendReleases:

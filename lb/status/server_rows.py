@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
@@ -91,7 +91,7 @@ class ServerRows:
         status = "none" if member is None else member.status.name.lower()
         changes = [] if member is None else [self._clock.moment(member.changed_at)]
         changes += [] if view is None else [self._clock.now - duration(view.unchanged_for)]
-        errors = recent_errors(self._recent(server, view))
+        recent = self._recent(server, view)
         return ServerRow(
             backend=server.backend,
             name=server.name,
@@ -106,9 +106,9 @@ class ServerRows:
             sessions=view.requests if view else None,
             weight=view.weight if view else None,
             share=self._shares.get(server.full_name, 0.0),
-            recent_responses=errors.responses,
-            recent_errors=errors.errors,
-            error_ratio=errors.ratio,
+            recent_responses=None if recent is None else recent.total,
+            recent_errors=None if recent is None else recent.errors,
+            error_ratio=None if recent is None else error_ratio(recent),
             is_failing=server.full_name in self._failing,
             since=max(changes, default=0),
             notes=tuple(self._note_codes(server, view)),
@@ -177,21 +177,6 @@ class ServerRows:
         """Return the seconds since the oldest cause began. HAProxy's own count restarts with each reload."""
         starts = [each.since for each in exclusions if each.since is not None]
         return (self._clock.now - min(starts)) / MILLISECONDS if starts else view.unchanged_for
-
-
-class RecentErrors(NamedTuple):
-    """The recent errors of a server or backend, as the status shows them. TCP services have no counts."""
-
-    responses: int | None = None
-    errors: int | None = None
-    ratio: float | None = None
-
-
-def recent_errors(recent: Responses | None) -> RecentErrors:
-    """Describe the `recent` responses, which are None for a TCP service."""
-    if recent is None:
-        return RecentErrors()
-    return RecentErrors(recent.total, recent.errors, error_ratio(recent))
 
 
 def drain_text(causes: str, requests: int, seconds: float) -> str:

@@ -294,7 +294,7 @@ class HAProxy:
 
     async def _old_servers(self, worker: int) -> Servers:
         """Ask an old worker through the master. A reload of the master can cut the response off anywhere."""
-        response = await self.master.ask(f"@!{worker} {show_stat.COMMAND}")
+        response = await self.master.socket.ask(f"@!{worker} {show_stat.COMMAND}")
         is_table = response.startswith("#")
         if response and not is_table:  # the master says that the worker has exited
             return {}
@@ -314,7 +314,7 @@ class HAProxy:
             for worker in processes.old_workers:
                 old = await self._old_servers(worker)
                 for command in reroute_commands(old, current, worker):
-                    await self.master.ask(f"experimental-mode on;@!{worker} {command}")
+                    await self.master.socket.ask(f"experimental-mode on;@!{worker} {command}")
         except HAProxyError:
             return False
         return True

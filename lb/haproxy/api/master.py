@@ -10,7 +10,6 @@ immediately and the command has to be repeated.
 
 import re
 from contextlib import suppress
-from pathlib import Path
 
 import trio
 from msgspec import Struct
@@ -53,40 +52,18 @@ class Processes(Struct, frozen=True):
 
 
 class Master:
-    """A client for the master CLI."""
+    """A client for the master CLI. On its `socket`, the prefix ``@!PID`` forwards a command to a worker."""
 
-    __slots__ = ("_socket",)
+    __slots__ = ("socket",)
 
     def __init__(self, socket: CommandSocket) -> None:
-        self._socket = socket
-
-    @property
-    def path(self) -> Path:
-        """The path of the master socket."""
-        return self._socket.path
-
-    async def peer(self) -> int:
-        """Return the pid of the listening process, or 0 if that process is in another PID namespace.
-
-        Raises:
-            NotListeningError: no process listens on the socket.
-            UnreachableError: the connection failed for another reason.
-        """
-        return await self._socket.peer()
+        self.socket = socket
 
     async def wait_for_disconnect(self) -> None:
         """Wait until the master reloads or exits. Return at once if it cannot be reached."""
         with suppress(OSError, trio.BrokenResourceError):
-            async with await trio.open_unix_socket(str(self.path)) as connection:
+            async with await trio.open_unix_socket(str(self.socket.path)) as connection:
                 await connection.receive_some()  # the master sends nothing without a command
-
-    async def ask(self, command: str) -> str:
-        """Send `command` and return the response. The prefix ``@!PID`` forwards a command to a worker.
-
-        Raises:
-            UnreachableError: the master does not respond.
-        """
-        return await self._socket.ask(command)
 
     async def processes(self) -> Processes:
         """Return the current master and worker processes.
@@ -95,7 +72,7 @@ class Master:
             UnreachableError: the master does not respond.
             HAProxyError: the response is not a process list.
         """
-        return parse_processes(await self._socket.ask("show proc"))
+        return parse_processes(await self.socket.ask("show proc"))
 
     async def wait_until_reachable(self, deadline: float) -> Processes:
         """Poll until the master responds, and return its processes.
@@ -140,9 +117,9 @@ class Master:
     async def _request_reload(self, deadline: float) -> str:
         """Send ``reload`` until the master accepts it. Return the response, or "" if there is none."""
         while True:
-            timeout = max((deadline - trio.current_time()) / 2, self._socket.timeout)
+            timeout = max((deadline - trio.current_time()) / 2, self.socket.timeout)
             try:
-                response = await self._socket.ask("reload", timeout)
+                response = await self.socket.ask("reload", timeout)
             except UnreachableError:
                 return ""  # the master may already be re-executing itself; `show proc` will show the result
             if _BUSY not in response:
@@ -154,7 +131,7 @@ class Master:
 
     async def _poll(self, before: Processes) -> Processes | None:
         """Return the processes if the reload has succeeded, or None while the result is unknown."""
-        current = parse_processes(await self._socket.ask("show proc", POLL_TIMEOUT))
+        current = parse_processes(await self.socket.ask("show proc", POLL_TIMEOUT))
         if current.master != before.master:
             raise ReloadError(f"haproxy was restarted during the reload (process {before.master} is gone)")
         if current.reloads <= before.reloads:

@@ -243,11 +243,6 @@ def find_digest(content: bytes) -> tuple[str, str | None]:
     return DIGEST_VARIABLE, found[1].decode() if found else None
 
 
-def embedded_digest(content: bytes) -> str | None:
-    """Return the digest written in `content`, or None. In an unedited file, it equals `file_digest`."""
-    return find_digest(content)[1]
-
-
 def count_digests(content: bytes) -> int:
     """Return how many lines set `DIGEST_VARIABLE`. A generated file needs exactly one to be verifiable."""
     return len(_LB_DIGEST.findall(content))
@@ -255,7 +250,7 @@ def count_digests(content: bytes) -> int:
 
 def is_unedited_generated(content: bytes) -> bool:
     """Return whether gossip-lb generated all of `content` and the file has not been edited since."""
-    return count_digests(content) > 0 and embedded_digest(content) == file_digest(content)
+    return count_digests(content) > 0 and find_digest(content)[1] == file_digest(content)
 
 
 def canonical_host(text: str) -> str | None:

@@ -54,7 +54,7 @@ class UserConfig:
     @property
     def backends(self) -> tuple[str, ...]:
         """The names of the ``backend`` and ``listen`` sections."""
-        return _backends(self.sections)
+        return tuple(s.name for s in self.sections if s.keyword in BACKEND_SECTIONS and s.name)
 
     def proxy(self, name: str) -> Proxy:
         """Return the ``backend`` or ``listen`` section called `name`.
@@ -140,10 +140,6 @@ def is_socket(line: Line, path: str, variables: Variables | None = None) -> bool
 def _sections_of(files: tuple[IncludedFile, ...]) -> Iterator[Section]:
     for file in files:
         yield from sections(file.content, str(file.path))
-
-
-def _backends(found: tuple[Section, ...]) -> tuple[str, ...]:
-    return tuple(s.name for s in found if s.keyword in BACKEND_SECTIONS and s.name)
 
 
 def _depths(found: tuple[Section, ...]) -> Iterator[tuple[int, tuple[int, int]]]:

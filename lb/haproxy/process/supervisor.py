@@ -205,7 +205,7 @@ class Supervisor:
         timeout, self._has_searched = self._master_timeout(), True
         try:
             await self._master.wait_until_reachable(trio.current_time() + timeout)
-            peer = await self._master.peer()
+            peer = await self._master.socket.peer()
             reported_pid = (await self._master.processes()).master
         except NotListeningError:
             return None
@@ -214,8 +214,8 @@ class Supervisor:
         process = identify(peer) if peer == reported_pid else None
         if process is None:
             raise ConflictingHAProxyError(
-                f"the haproxy that answers on {self._master.path} belongs to another container or user: "
-                "attach to it (without --start-haproxy), or give gossip-lb different sockets"
+                f"the haproxy that answers on {self._master.socket.path} belongs to another container "
+                "or user: attach to it (without --start-haproxy), or give gossip-lb different sockets"
             )
         self._check_files(process)
         return master_process.attach(process, is_ours=False)
@@ -226,15 +226,15 @@ class Supervisor:
         The result is 0, except on the first search if the master socket exists and no process is recorded.
         """
         is_unknown = not self._has_searched and not self._record.path.exists()
-        return STARTUP_MASTER_TIMEOUT if is_unknown and self._master.path.exists() else 0.0
+        return STARTUP_MASTER_TIMEOUT if is_unknown and self._master.socket.path.exists() else 0.0
 
     def _check_files(self, process: RunningMaster) -> None:
         config = self._config.resolve()
         if process.files != (config,):
             reads = ", ".join(map(str, process.files)) or "no file"
             raise ConflictingHAProxyError(
-                f"haproxy process {process.pid} on {self._master.path} reads {reads}, not {config}: stop it, "
-                "or give gossip-lb different sockets (--master-socket, --admin-socket)"
+                f"haproxy process {process.pid} on {self._master.socket.path} reads {reads}, not {config}: "
+                "stop it, or give gossip-lb different sockets (--master-socket, --admin-socket)"
             )
 
     async def _watch(self, watched: Process) -> int | None:
@@ -264,7 +264,7 @@ class Supervisor:
         deadline = trio.current_time() + EXTERNAL_RESTART_GRACE
         while trio.current_time() < deadline:
             try:
-                await self._master.peer()
+                await self._master.socket.peer()
             except NotListeningError:
                 await trio.sleep(RESTART_DELAY)
             except UnreachableError:

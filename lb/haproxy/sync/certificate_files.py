@@ -160,7 +160,7 @@ class CertificateFiles:
         return await trio.to_thread.run_sync(started_after_change, processes.master, newest)
 
     def _find_references(self, content: bytes) -> tuple[CertificateReference, ...]:
-        master, target = self._haproxy.master.path, self._file.target
+        master, target = self._haproxy.master.socket.path, self._file.target
         try:
             others = read_file_set(files_read_by(master, target), target, None, is_alone=True)
         except ConfigError:

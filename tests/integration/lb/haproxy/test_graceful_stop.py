@@ -105,7 +105,7 @@ async def test_stop_during_a_reload_is_also_graceful(tmp_path: Path) -> None:
             nursery.start_soon(first_response, client)
             await eventually_async(lambda: gate.requests)
             with suppress(UnreachableError):  # the master is re-executing itself
-                await site.haproxy.master.ask("reload")
+                await site.haproxy.master.socket.ask("reload")
             await stop_under_a_request(site, haproxy.pid, gate)
         assert await haproxy.wait() == 0
         client.close()

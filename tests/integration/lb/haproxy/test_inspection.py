@@ -11,7 +11,7 @@ from subprocess import PIPE
 import pytest
 import trio
 
-from lb.haproxy.config.parser import embedded_digest
+from lb.haproxy.config.parser import find_digest
 from lb.haproxy.process import inspection
 from lb.haproxy.process.inspection import (
     environment,
@@ -109,4 +109,4 @@ async def test_worker_environment_is_read_to_its_end(
     async with site.running(content):
         found = await trio.to_thread.run_sync(environment, site.sockets.master)
         assert found is not None
-        assert found["LB_DIGEST"] == embedded_digest(content)
+        assert found["LB_DIGEST"] == find_digest(content)[1]

@@ -7,8 +7,8 @@ from lb.haproxy.config.parser import (
     BLANK_DIGEST,
     configured_servers,
     count_digests,
-    embedded_digest,
     file_digest,
+    find_digest,
     is_unedited_generated,
     sections,
     set_digest,
@@ -98,7 +98,7 @@ BLANK = f"# digest {BLANK_DIGEST}\nglobal\n    setenv LB_DIGEST {BLANK_DIGEST}\n
 
 def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
     content = set_digest(BLANK)
-    assert embedded_digest(content) == file_digest(content)
+    assert find_digest(content)[1] == file_digest(content)
     assert content.count(file_digest(content).encode()) == 2
     assert is_unedited_generated(content)
     assert not is_unedited_generated(content + b"# edited\n")
@@ -109,7 +109,7 @@ def test_embedded_digest_of_a_generated_file_matches_its_content() -> None:
 def test_digest_line_may_end_with_whitespace_or_a_comment(behind: str) -> None:
     text = BLANK.decode().replace("LB_DIGEST ", "LB_DIGEST  ").removesuffix("\n") + f"{behind}\n"
     content = set_digest(text.encode())
-    assert embedded_digest(content) == file_digest(content)
+    assert find_digest(content)[1] == file_digest(content)
     assert count_digests(content) == 1
     assert is_unedited_generated(content)
     edited = set_digest(BLANK).removesuffix(b"\n") + f"{behind}\n".encode()
@@ -123,7 +123,7 @@ def test_only_haproxys_whitespace_characters_separate_words() -> None:
 
 @pytest.mark.parametrize("content", [b"", b"global\n", b"global\n    setenv LB_DIGEST none\n"])
 def test_external_file_has_no_digest(content: bytes) -> None:
-    assert embedded_digest(content) is None
+    assert find_digest(content)[1] is None
     assert not is_unedited_generated(content)
     assert count_digests(content) == 0
 

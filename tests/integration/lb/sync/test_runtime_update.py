@@ -396,5 +396,7 @@ async def _name(client: ClientConnection) -> str:
 
 async def _steers(site: HAProxySite, server: str) -> bool:
     found = await site.haproxy.master.wait_until_reachable(trio.current_time() + 10)
-    answers = [await site.haproxy.master.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers]
+    answers = [
+        await site.haproxy.master.socket.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers
+    ]
     return any(f"<{server}>" in answer for answer in answers)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import remove_managed_blocks
-from lb.haproxy.config.parser import DIGEST_VARIABLE, embedded_digest, file_digest, is_unedited_generated
+from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest, find_digest, is_unedited_generated
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
@@ -151,7 +151,7 @@ def test_only_a_fully_generated_file_is_marked_as_generated() -> None:
         ORDINARY.encode(), ("nodes",), RenderConfig(), variable=DIGEST_VARIABLE
     ).render(Plan(()))
     assert not is_unedited_generated(shared)
-    assert embedded_digest(shared) == file_digest(shared)
+    assert find_digest(shared)[1] == file_digest(shared)
     assert is_unedited_generated(whole)
 
 

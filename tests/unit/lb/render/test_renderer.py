@@ -3,7 +3,7 @@ import subprocess
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.parser import BLANK_DIGEST, embedded_digest, file_digest
+from lb.haproxy.config.parser import BLANK_DIGEST, file_digest, find_digest
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
 from lb.haproxy.render.values import MAX_CARRIED_LINES, MAX_LINE
 from lb.policy.plan import PlanConfig, Registration, make_plan
@@ -46,7 +46,7 @@ def test_the_file_ends_in_a_newline():
 
 def test_the_digest_in_the_file_is_that_of_the_file_with_its_digests_blanked():
     rendered = render()
-    assert file_digest(rendered) == embedded_digest(rendered)
+    assert file_digest(rendered) == find_digest(rendered)[1]
     assert rendered.decode().count(file_digest(rendered)) == 2
     assert BLANK_DIGEST.encode() not in rendered
 
@@ -54,8 +54,8 @@ def test_the_digest_in_the_file_is_that_of_the_file_with_its_digests_blanked():
 def test_truncated_file_does_not_match_its_digest():
     content = render()
     for end in range(len(content)):
-        assert embedded_digest(content[:end]) in (None, embedded_digest(content))
-        assert embedded_digest(content[:end]) != file_digest(content[:end])
+        assert find_digest(content[:end])[1] in (None, find_digest(content)[1])
+        assert find_digest(content[:end])[1] != file_digest(content[:end])
 
 
 def test_the_backends_digest_is_the_plans_and_does_not_depend_on_the_template():
