@@ -50,6 +50,12 @@ def _socket_flags() -> Iterable[click.Parameter]:
     return setting_flags(Location, prefix=ENVIRONMENT_PREFIX)
 
 
+def _client_command(function: Callable[..., int | None]) -> click.Command:
+    """Make a command of `function`, with the flags that find the load balancer and choose the format."""
+    with_options = format_option(lb_config_option(function))
+    return click.command(cls=SettingsCommand, settings=_socket_flags)(with_options)
+
+
 @documented(
     "gossip-lb status",
     "gossip-lb status --format json",
@@ -61,9 +67,7 @@ def _socket_flags() -> Iterable[click.Parameter]:
     },
     option_groups=CLIENT_OPTIONS,
 )
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def status(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Show how clients are served: each backend's errors and servers, deploys, drains and certificates."""
     from lb.cli.format_status import format_status, read_status
@@ -79,9 +83,7 @@ def status(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 
 
 @documented("gossip-lb plan", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def plan(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Preview the next change to haproxy.cfg and its reason. Nothing is modified."""
     from lb.cli.format_changes import format_plan
@@ -90,9 +92,7 @@ def plan(output_format: str, lb_config_file: Path | None, **flags: object) -> No
 
 
 @documented("gossip-lb history", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def history(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """List past changes to haproxy.cfg with their IDs and reasons, newest last."""
     from lb.cli.format_changes import format_history
@@ -103,11 +103,9 @@ def history(output_format: str, lb_config_file: Path | None, **flags: object) ->
 @documented(
     "gossip-lb diff 12", "gossip-lb diff 9 12", exit_codes=UNKNOWN_CHANGE, option_groups=CLIENT_OPTIONS
 )
-@click.command(cls=SettingsCommand, settings=_socket_flags)
+@_client_command
 @click.argument("change", type=click.IntRange(1), metavar="ID")
 @click.argument("other", type=click.IntRange(1), metavar="[ID]", required=False)
-@format_option
-@lb_config_option
 def diff(
     change: int, other: int | None, output_format: str, lb_config_file: Path | None, **flags: object
 ) -> None:
@@ -122,9 +120,7 @@ def diff(
 
 
 @documented("gossip-lb reload", exit_codes=RELOAD_EXIT_CODES, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def reload(output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Make the load balancer read its settings and its template again, and wait until HAProxy runs them.
 
@@ -146,9 +142,7 @@ def reload(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 
 
 @documented("gossip-lb freeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Stop updating HAProxy and haproxy.cfg until 'gossip-lb unfreeze'.
 
@@ -161,9 +155,7 @@ def freeze(output_format: str, lb_config_file: Path | None, **flags: object) -> 
 
 
 @documented("gossip-lb unfreeze", exit_codes=NOT_REACHED, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
-@format_option
-@lb_config_option
+@_client_command
 def unfreeze(output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """End a freeze or rollback, and update HAProxy with the current members."""
     from lb.cli.format_outcome import format_unfreeze
@@ -175,10 +167,8 @@ def unfreeze(output_format: str, lb_config_file: Path | None, **flags: object) -
 @documented(
     "gossip-lb rollback", "gossip-lb rollback 12", exit_codes=UNKNOWN_CHANGE, option_groups=CLIENT_OPTIONS
 )
-@click.command(cls=SettingsCommand, settings=_socket_flags)
+@_client_command
 @click.argument("change", type=click.IntRange(1), metavar="[ID]", required=False)
-@format_option
-@lb_config_option
 def rollback(change: int | None, output_format: str, lb_config_file: Path | None, **flags: object) -> None:
     """Restore haproxy.cfg as it was after the change ID, and freeze.
 
@@ -193,10 +183,8 @@ def rollback(change: int | None, output_format: str, lb_config_file: Path | None
 
 
 @documented("gossip-lb drain web-2", exit_codes=DRAIN_EXIT_CODES, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
+@_client_command
 @click.argument("name")
-@format_option
-@lb_config_option
 def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Stop sending new requests to the member NAME, on every load balancer.
 
@@ -212,10 +200,8 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
 
 
 @documented("gossip-lb undrain web-2", exit_codes=DRAIN_EXIT_CODES, option_groups=CLIENT_OPTIONS)
-@click.command(cls=SettingsCommand, settings=_socket_flags)
+@_client_command
 @click.argument("name")
-@format_option
-@lb_config_option
 def undrain(name: str, output_format: str, lb_config_file: Path | None, **flags: object) -> int:
     """Undo 'gossip-lb drain NAME' on every load balancer.
 
