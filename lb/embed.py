@@ -5,15 +5,14 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from ipaddress import ip_address
-from pathlib import Path
 from random import sample
 
 import trio
 from msgspec.structs import replace
 
 from gossip.agent.agent import Agent
-from gossip.agent.config.endpoint import HTTP_PORT, parse_listener
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.dry_start import listeners_of
 from gossip.agent.log.exceptions import unwrap_group
 from gossip.agent.log.handlers import fields_in_messages
 from gossip.backoff import Backoff
@@ -30,6 +29,7 @@ from lb.policy.server_set import SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.responder import DrainResponder
+from lb.system.listening import listening
 from lb.system.local_addresses import local_addresses
 from lb.system.probes import find_refusing
 
@@ -134,23 +134,19 @@ async def run_balancer(
     await agent.ready.wait()  # the first plan replaces that of an earlier run, so it must have all members
     adapter = BalancerAdapter(balancer)
     controller = Controller(settle, with_agent_listeners(agent.config, plan), adapter, DecisionTrigger())
-    agent.driver.observers.append(controller.observe)
     history = ReleaseHistory()
     failures = 0
-    try:
-        with _announced(agent), fields_in_messages(log):
-            while True:
-                began = trio.current_time()
-                error = await _run_until_failure(agent, controller, adapter, history)
-                if isinstance(error, ConfigError):
-                    raise error
-                # The load balancer may be down for a moment, or the caller's code may have a bug.
-                failures = 1 if trio.current_time() - began > RETRY.maximum else failures + 1
-                extra = {"reason": str(error), "retry_in": Seconds(RETRY.delay(failures))}
-                log.error("balancer failed", extra=extra, exc_info=error)
-                await trio.sleep(RETRY.delay(failures))
-    finally:
-        agent.driver.observers.remove(controller.observe)
+    with listening(agent.driver.observers, controller.observe), _announced(agent), fields_in_messages(log):
+        while True:
+            began = trio.current_time()
+            error = await _run_until_failure(agent, controller, adapter, history)
+            if isinstance(error, ConfigError):
+                raise error
+            # The load balancer may be down for a moment, or the caller's code may have a bug.
+            failures = 1 if trio.current_time() - began > RETRY.maximum else failures + 1
+            extra = {"reason": str(error), "retry_in": Seconds(RETRY.delay(failures))}
+            log.error("balancer failed", extra=extra, exc_info=error)
+            await trio.sleep(RETRY.delay(failures))
 
 
 async def _run_until_failure(
@@ -205,6 +201,5 @@ def _is_on_loopback(config: AgentConfig) -> bool:
 
 
 def _listeners(config: AgentConfig) -> Iterable[tuple[str, int]]:
-    page = parse_listener(config.http, HTTP_PORT) if config.http else None
-    endpoints = (config.bind_endpoint, config.advertise_endpoint, config.rpc_endpoint, page)
-    return [(e.host, e.port) for e in endpoints if e is not None and not isinstance(e, Path)]
+    endpoints = (*listeners_of(config).values(), config.advertise_endpoint)
+    return [(endpoint.host, endpoint.port) for endpoint in endpoints if endpoint is not None]

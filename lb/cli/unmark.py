@@ -1,6 +1,7 @@
 """``gossip-lb unmark``: remove the markers from a user-managed haproxy.cfg, and keep its current servers."""
 
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from pathlib import Path
 
 from gossip.errors import ConfigError
@@ -21,7 +22,7 @@ def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Call
     config = load_haproxy_access(overrides, config_file)
     file = ConfigFile(config.target, config.validator)
     file.open()
-    try:
+    with closing(file):
         content = file.read()
         if content is None or not has_managed_block(content):
             echo(f"{file.target} has no gossip-lb markers")
@@ -31,8 +32,6 @@ def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Call
         except ConfigError as error:
             raise ConfigError(f"cannot find the managed blocks in {file.target}: {error}") from error
         rejection = _replace(file, content, new_content)
-    finally:
-        file.close()
     echo(f"{file.target} is no longer managed by gossip-lb. Its current servers were kept.")
     if rejection:
         echo(f"haproxy rejects the file, as it did before: {rejection}")

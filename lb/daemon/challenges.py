@@ -20,6 +20,7 @@ from lb.certificates.automatic.orders import ChallengeError
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.peers.drain_replication import peer_balancers, peer_query
+from lb.system.listening import listening
 
 QUERY = "lb-challenge"
 MAX_CHALLENGES = 200
@@ -129,11 +130,8 @@ class SharedChallenges:
                     self._pending_queries += 1
                     nursery.start_soon(self._respond, query)
 
-            self._agent.queries.respondents.append(receive)
-            try:
+            with listening(self._agent.queries.respondents, receive):
                 await trio.sleep_forever()
-            finally:
-                self._agent.queries.respondents.remove(receive)
 
     async def _respond(self, query: IncomingQuery) -> None:
         try:

@@ -23,6 +23,7 @@ from gossip.serf.members import MemberStatus, SerfMember
 from lb.policy.plan import Registration
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
+from lb.system.listening import listening
 
 log = logging.getLogger("lb.deploy.last_view")
 
@@ -87,8 +88,7 @@ async def update_peer_cache(driver: Driver, path: Path) -> None:
             changed.set()
 
     changed = trio.Event()
-    driver.observers.append(observe)
-    try:
+    with listening(driver.observers, observe):
         while True:
             await trio.sleep(SAVE_INTERVAL)
             changed = trio.Event()
@@ -97,8 +97,6 @@ async def update_peer_cache(driver: Driver, path: Path) -> None:
                 await _save(path, addresses)
                 saved = frozenset(addresses)
             await changed.wait()
-    finally:
-        driver.observers.remove(observe)
 
 
 async def _save(path: Path, addresses: Iterable[str]) -> None:

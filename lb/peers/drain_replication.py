@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import logging
 import re
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -29,9 +29,10 @@ from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_reco
 from lb.state_files.directory import SwapError
 from lb.status.command_results import SEE_STATUS, CommandOutcome
 from lb.status.outcome import SETTLE_TIMEOUT
+from lb.system.listening import listening
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from gossip.agent.agent import Agent
     from gossip.serf.effects import Effect
@@ -184,7 +185,9 @@ class DrainReplication:
 
     async def run(self) -> None:
         """Handle queries from peers, and send all records to peers that join, until cancelled."""
-        with self._listening():
+        driver, queries = self._agent.driver, self._agent.queries
+        with listening(driver.observers, self._observe), listening(queries.respondents, self._handle_query):
+            self._peers_to_sync.update(self.peers())
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._save_changes)
                 for _ in range(MAX_OUTCOME_QUERIES):
@@ -194,18 +197,6 @@ class DrainReplication:
                         await self._send_all_records(self._peers_to_sync.pop())
                     self._wake = trio.Event()
                     await self._wake.wait()
-
-    @contextmanager
-    def _listening(self) -> Iterator[None]:
-        driver, queries = self._agent.driver, self._agent.queries
-        driver.observers.append(self._observe)
-        queries.respondents.append(self._handle_query)
-        self._peers_to_sync.update(self.peers())
-        try:
-            yield
-        finally:
-            driver.observers.remove(self._observe)
-            queries.respondents.remove(self._handle_query)
 
     def _observe(self, effects: Sequence[Effect], _now: float) -> None:
         for effect in effects:

@@ -11,7 +11,7 @@ part of every push/pull, and each change would run the ``member-update`` handler
 from __future__ import annotations
 
 import logging
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from random import uniform
 from typing import TYPE_CHECKING
 
@@ -23,10 +23,11 @@ from gossip.errors import LocalProtocolError
 from gossip.settings.duration import Seconds
 from lb.peers.drain_replication import peer_balancers, peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
+from lb.system.listening import listening
 from lb.system.offload import offload
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from gossip.agent.agent import Agent
     from gossip.serf.queries import IncomingQuery
@@ -80,7 +81,7 @@ class DriftMonitor:
 
     async def run(self) -> None:
         """Respond to queries, and query the other balancers when a comparison is due, until cancelled."""
-        with self._listening():
+        with listening(self._agent.queries.respondents, self._respond):
             while True:
                 self._wake = trio.Event()
                 await self._update_digest()
@@ -95,15 +96,6 @@ class DriftMonitor:
             self._own = await offload(len(running.servers), list_digests, running, self._backends())
             self._digests.set_local(self._own.by_name, trio.current_time())
             self._digested = running
-
-    @contextmanager
-    def _listening(self) -> Iterator[None]:
-        respondents = self._agent.queries.respondents
-        respondents.append(self._respond)
-        try:
-            yield
-        finally:
-            respondents.remove(self._respond)
 
     async def _query_peers(self) -> None:
         peers = peer_balancers(self._agent)

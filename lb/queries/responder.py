@@ -18,6 +18,7 @@ from lb.queries.leaves import Leave
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.release_monitor import monitor_releases
+from lb.system.listening import listening
 
 MIN_POLL_TIME = 0.5
 """Seconds that a poll may take even if a query is due earlier."""
@@ -51,17 +52,13 @@ class DrainResponder:
             await self._answer()
 
     async def _answer(self) -> None:
-        self._agent.queries.respondents.append(self._receive)
-        self._policy.on_member.append(self._queries.observe)
-        try:
+        respondents = self._agent.queries.respondents
+        with listening(respondents, self._receive), listening(self._policy.on_member, self._queries.observe):
             while True:
                 while not self._queries.is_empty:
                     await self._poll()
                 self._has_queries = trio.Event()
                 await self._has_queries.wait()
-        finally:
-            self._agent.queries.respondents.remove(self._receive)
-            self._policy.on_member.remove(self._queries.observe)
 
     async def finish(self) -> None:
         """Return when no leaving member awaits a response.

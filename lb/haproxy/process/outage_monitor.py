@@ -19,7 +19,7 @@ import trio
 
 from gossip.settings.duration import Seconds
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
+from lb.haproxy.api.command_socket import NotListeningError, UnreachableError
 from lb.haproxy.api.observer import IDLE_INTERVAL
 
 log = logging.getLogger("lb.haproxy.outage")
@@ -94,10 +94,8 @@ class OutageMonitor:
 
     async def _has_worker(self) -> bool:
         """Return whether the master has a worker, which would be serving without an admin socket."""
-        try:
-            return (await self._haproxy.master.processes()).worker is not None
-        except HAProxyError:
-            return False
+        processes = await self._haproxy.processes()
+        return processes is not None and processes.worker is not None
 
     def _record_result(self, failure: str) -> None:
         """Start an outage if `failure` is set, or end the current outage if `failure` is ""."""
