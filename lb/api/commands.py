@@ -1,23 +1,24 @@
 """The POST handlers of the control socket: freeze, unfreeze, rollback, drain and undrain."""
 
-from __future__ import annotations
-
 import logging
+from collections.abc import Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 import trio
 from msgspec import to_builtins
 from msgspec.structs import asdict
 
-from gossip.agent.http.message import Request, Response, as_json, error_response
+from gossip.agent.http.message import Request, Response, Routes, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
 from gossip.serf.members import MemberStatus
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.sync.applier import DesiredConfig
+from lb.haproxy.files.history import History, HistoryEntry
+from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig
+from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.haproxy.sync.status import GRACE
-from lb.peers.drain_store import FullError
+from lb.peers.drain_replication import DrainReplication
+from lb.peers.drain_store import DrainStore, FullError
 from lb.state_files.directory import SwapError
 from lb.status.command_results import (
     BalancerOutcome,
@@ -26,17 +27,7 @@ from lb.status.command_results import (
     RollbackResult,
     UnfreezeResult,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.agent.http.message import Routes
-    from lb.haproxy.files.history import History, HistoryEntry
-    from lb.haproxy.sync.applier import ConfigApplier
-    from lb.haproxy.sync.change_detector import ChangeDetector
-    from lb.peers.drain_replication import DrainReplication
-    from lb.peers.drain_store import DrainStore
-    from lb.status.outcome import Outcomes
+from lb.status.outcome import Outcomes
 
 log = logging.getLogger("lb")
 

@@ -1,34 +1,27 @@
 """The GET handlers of the control socket: ``gossip-lb status``, ``plan``, ``history`` and ``diff``."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec import to_builtins
 from msgspec.structs import asdict
 
-from gossip.agent.http.message import Request, Response, as_json, as_long_json, error_response
+from gossip.agent.http.message import Request, Response, Routes, as_json, as_long_json, error_response
 from gossip.errors import ConfigError
 from lb.api.diff import unified
+from lb.controller import Controller
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.balancer import HAProxyBalancer
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest
+from lb.haproxy.files.history import History
+from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.status import Blocker
+from lb.haproxy.sync.target import SyncTarget
 from lb.policy.decision import PolicyPhase
 from lb.state_files.directory import SwapError
 from lb.status.model import BalancerStatus, CommandStatus, Digests, Frozen
-from lb.status.reporter import as_json_fields
-
-if TYPE_CHECKING:
-    from gossip.agent.http.message import Routes
-    from lb.controller import Controller
-    from lb.haproxy.balancer import HAProxyBalancer
-    from lb.haproxy.config.parsed_config import ParsedConfig
-    from lb.haproxy.files.history import History
-    from lb.haproxy.sync.applier import ConfigApplier
-    from lb.haproxy.sync.target import SyncTarget
-    from lb.status.reporter import StatusReporter
+from lb.status.reporter import StatusReporter, as_json_fields
 
 STATUS, PLAN, HISTORY, DIFF = "/v1/status", "/v1/plan", "/v1/history", "/v1/diff/"
 OK, HELD, BROKEN = "ok", "held", "broken"

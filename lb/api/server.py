@@ -1,17 +1,11 @@
 """The control socket: HTTP on a Unix socket next to haproxy.cfg, accessible only to this user."""
 
-from __future__ import annotations
-
 import logging
-from typing import TYPE_CHECKING
+from pathlib import Path
 
+from gossip.agent.http.message import Routes
 from gossip.agent.ipc.listener import open_unix_listener
 from gossip.errors import ConfigError, StartError
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from gossip.agent.http.message import Routes
 
 log = logging.getLogger("lb")
 

@@ -48,7 +48,7 @@ def open_site(settings: Settings, file: ConfigFile) -> Site:
     _lock(config, file)
     FallbackConfig(file).restore_original()
     if config.take_over:
-        take_over(file, str(config.sockets.admin), allowed=True, refuse=carried_lines_validator(file, config))
+        take_over(file, str(config.sockets.admin), refuse=carried_lines_validator(file, config))
     found = read_from_disk(file)
     site = load_site(config, found, settings.agent)
     if lost := lost_frontends(site, found):

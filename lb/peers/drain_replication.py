@@ -10,36 +10,26 @@ servers in its HAProxy. The response to the first query cannot carry that state,
 gossip-lb require that response to be exactly ``done``.
 """
 
-from __future__ import annotations
-
 import logging
 import re
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 from msgspec import Struct
 
+from gossip.agent.agent import Agent
 from gossip.errors import LocalProtocolError, RemoteProtocolError
-from gossip.serf.effects import MemberJoined, QueryAnswered, QueryFinished
-from gossip.serf.members import MemberStatus
-from gossip.serf.queries import QueryRequest
+from gossip.serf.effects import Effect, MemberJoined, QueryAnswered, QueryFinished
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.queries import IncomingQuery, QueryRequest
+from lb.controller import Controller
 from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files.directory import SwapError
 from lb.status.command_results import SEE_STATUS, CommandOutcome
-from lb.status.outcome import SETTLE_TIMEOUT
+from lb.status.outcome import SETTLE_TIMEOUT, Outcomes
 from lb.system.listening import listening
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.agent.agent import Agent
-    from gossip.serf.effects import Effect
-    from gossip.serf.members import SerfMember
-    from gossip.serf.queries import IncomingQuery
-    from lb.controller import Controller
-    from lb.status.outcome import Outcomes
 
 log = logging.getLogger("lb")
 

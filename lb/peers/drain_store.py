@@ -3,23 +3,17 @@
 Each balancer saves all records in a file, so a drain survives restarts of the balancer and of the server.
 """
 
-from __future__ import annotations
-
 import logging
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 import msgspec
 from msgspec import Struct
 
 from gossip.errors import GossipError, RemoteProtocolError
 from gossip.phrases import listed
+from lb.haproxy.files.config_file import ConfigFile
 from lb.state_files.state_file import StateFile
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from lb.haproxy.files.config_file import ConfigFile
 
 log = logging.getLogger("lb")
 

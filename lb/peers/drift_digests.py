@@ -5,18 +5,14 @@ constant churn they differ often. A balancer has drifted only if its list stays 
 the local list, for longer than a change takes to reach all balancers.
 """
 
-from __future__ import annotations
-
 import math
+from collections.abc import Collection, Sequence
 from hashlib import sha256
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parsed_config import ParsedConfig
 
 DIGEST_BYTES = 8
 SEND_DELAY = 5.0
@@ -44,7 +40,7 @@ class ListDigests(NamedTuple):
     by_position: bytes
     by_name: bytes
 
-    def matches(self, other: ListDigests) -> bool:
+    def matches(self, other: "ListDigests") -> bool:
         """Return whether `other` describes the same servers."""
         return self.by_position == other.by_position or self.by_name == other.by_name
 

@@ -8,30 +8,24 @@ The digest is not published as a tag. Each balancer would gossip that tag to all
 part of every push/pull, and each change would run the ``member-update`` handlers of every agent.
 """
 
-from __future__ import annotations
-
 import logging
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from random import uniform
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 from msgspec import Struct
 
+from gossip.agent.agent import Agent
 from gossip.errors import LocalProtocolError
+from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
+from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.peers.drain_replication import peer_balancers, peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
 from lb.system.listening import listening
 from lb.system.offload import offload
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from gossip.agent.agent import Agent
-    from gossip.serf.queries import IncomingQuery
-    from lb.haproxy.config.parsed_config import ParsedConfig
 
 log = logging.getLogger("lb")
 

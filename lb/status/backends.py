@@ -1,24 +1,16 @@
 """Judges each backend by what its clients receive, and words the headline of the displays. No I/O."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping, Sequence, Set
 
 from msgspec import Struct
 
 from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
 from gossip.phrases import counted, listed
-from lb.policy.error_rate import WINDOW, is_failing
+from lb.policy.error_rate import WINDOW, ErrorRates, is_failing
 from lb.policy.traffic.findings import NO_FINDINGS, Findings, Kept
-from lb.policy.view import CheckState, Responses, Traffic
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence, Set
-
-    from lb.policy.error_rate import ErrorRates
-    from lb.policy.view import ServerName, Servers, ServerView, WorkerView
+from lb.policy.view import CheckState, Responses, ServerName, Servers, ServerView, Traffic, WorkerView
 
 MAX_HEADLINE_PARTS = 3
 """Problems that the headline names. Further problems are only counted."""

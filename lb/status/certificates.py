@@ -1,20 +1,13 @@
 """Reports when the certificates expire, and which routed hosts have no certificate. No I/O."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
 from gossip.phrases import counted
-from lb.certificates.selection import format_time
+from lb.certificates.selection import Certificate, CertificateSet, FailedOrder, format_time
 from lb.status.model import CertificateReport, Expiry
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from lb.certificates.selection import Certificate, CertificateSet, FailedOrder
 
 DAY = 86_400
 EXPIRY_WARNING = 14 * DAY

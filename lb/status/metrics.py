@@ -3,28 +3,20 @@
 Members choose the names of their servers and releases. The number of series with such a label is limited.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Callable, Sequence, Set
 from heapq import nlargest
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from gossip.agent.http.exposition import Family, single
 from lb.policy.decision import PolicyPhase, Reason, Topic
-from lb.policy.view import Responses, Traffic
-from lb.status.backends import error_ratio
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence, Set
-
-    from lb.policy.error_rate import ErrorRates
-    from lb.policy.snapshot import PolicySnapshot
-    from lb.policy.view import Servers, ServerView
-    from lb.queries.backend_hosts import StoppedRelease
-    from lb.status.backends import BackendHealth
-    from lb.status.recent_changes import ChangeHistory
-    from lb.status.releases import BackendReleases
+from lb.policy.error_rate import ErrorRates
+from lb.policy.snapshot import PolicySnapshot
+from lb.policy.view import Responses, Servers, ServerView, Traffic
+from lb.queries.backend_hosts import StoppedRelease
+from lb.status.backends import BackendHealth, error_ratio
+from lb.status.recent_changes import ChangeHistory
+from lb.status.releases import BackendReleases
 
 MAX_SERVER_SERIES = 50
 """Servers whose error ratio is exported. Those with the most recent errors are chosen."""

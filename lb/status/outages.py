@@ -1,16 +1,12 @@
 """Notices when the clients of a backend begin and cease to get errors, for the log and the status. No I/O."""
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from enum import Enum, auto
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from lb.status.backends import BackendHealth
+from lb.status.backends import BackendHealth
 
 CONFIRMATION_TIME = 0.5
 """Seconds for which an outage must last before it is reported.

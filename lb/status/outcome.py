@@ -5,32 +5,25 @@ still be DOWN or drained by its own host. So each command waits briefly for HAPr
 reports those.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import trio
 
 from gossip.drain.holds import Phase
 from gossip.serf.members import MemberStatus
+from lb.controller import Controller
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
+from lb.haproxy.sync.applier import ConfigApplier
+from lb.haproxy.sync.target import SyncTarget
 from lb.policy.explain import ALSO, statements
+from lb.policy.plan import Server
 from lb.policy.rotation import Cause, Exclusion, hold_exclusion
-from lb.policy.view import CheckState, ServerName, Traffic
+from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
 from lb.status.command_results import SEE_STATUS, CommandOutcome, FreezeResult, ServerGroup
+from lb.status.reporter import StatusReporter
 from lb.status.server_history import failure_text
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
-
-    from lb.controller import Controller
-    from lb.haproxy.sync.applier import ConfigApplier
-    from lb.haproxy.sync.target import SyncTarget
-    from lb.policy.plan import Server
-    from lb.policy.view import Servers, ServerView
-    from lb.status.reporter import StatusReporter
 
 SETTLE_TIMEOUT = 2.0
 """Seconds that HAProxy has to apply server states and finish first health checks before a report."""

@@ -1,14 +1,10 @@
 """Remembers which servers were recently added, changed or removed, and why, for the status and metrics."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-if TYPE_CHECKING:
-    from lb.policy.decision import ChangeDetails, PlanStep
+from lb.policy.decision import ChangeDetails, PlanStep
 
 MAX_CHANGES = 50
 """Changes that are remembered. The oldest change is dropped first."""

@@ -1,18 +1,13 @@
 """Counts the hosts of each release in a backend, and words the result. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from gossip.phrases import counted
+from lb.policy.snapshot import PolicySnapshot
+from lb.queries.backend_hosts import StoppedRelease
 from lb.status.backends import MAX_NAMES, named
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from lb.policy.snapshot import PolicySnapshot
-    from lb.queries.backend_hosts import StoppedRelease
 
 
 class BackendReleases(NamedTuple):

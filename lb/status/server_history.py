@@ -3,16 +3,11 @@
 The views come from a poll that the daemon runs anyway, so the timeline is complete even if nobody looks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import StrEnum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from lb.policy.view import CheckState
-
-if TYPE_CHECKING:
-    from lb.policy.view import ServerName, Servers, ServerView
+from lb.policy.view import CheckState, ServerName, Servers, ServerView
 
 MAX_SERVER_EVENTS = 50
 """Events that are remembered. The oldest event is dropped first."""

@@ -1,36 +1,25 @@
 """Describes each server: its state, its errors, why it gets no requests, and what ends that."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
 from gossip.phrases import counted, duration_text
-from lb.policy.decision import Topic
+from gossip.serf.node import SerfNode
+from lb.policy.decision import Note, Topic
+from lb.policy.error_rate import ErrorRates
 from lb.policy.explain import phrases
-from lb.policy.plan import Server
-from lb.policy.rotation import Cause
+from lb.policy.plan import Server, ServerKey
+from lb.policy.rotation import Cause, Exclusion
 from lb.policy.rules import WaitReason
-from lb.policy.view import FULL_WEIGHT, Responses, ServerName, Traffic
-from lb.status.backends import KEPT_BECAUSE, error_ratio, shares
+from lb.policy.snapshot import PolicySnapshot
+from lb.policy.view import FULL_WEIGHT, Responses, ServerName, Servers, ServerView, Traffic
+from lb.status.backends import KEPT_BECAUSE, BackendHealth, error_ratio, shares
 from lb.status.model import ServerRow
 from lb.status.server_history import failure_text
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from gossip.serf.node import SerfNode
-    from lb.policy.decision import Note
-    from lb.policy.error_rate import ErrorRates
-    from lb.policy.plan import ServerKey
-    from lb.policy.rotation import Exclusion
-    from lb.policy.snapshot import PolicySnapshot
-    from lb.policy.view import Servers, ServerView
-    from lb.status.backends import BackendHealth
 
 NOT_PLANNED = "not in the plan"
 _KEPT: Mapping[str, str] = {

@@ -5,14 +5,13 @@ are only appended, so a crash can damage only the last line, and damaged lines a
 exceeds twice `MAX_ENTRIES`, its older half is dropped atomically.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
 import re
 import time
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 import trio
@@ -21,10 +20,6 @@ from msgspec import Struct
 from gossip.atomic_file import replace_file
 from gossip.errors import os_reason
 from lb.haproxy.files.config_file import content_digest
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
 
 log = logging.getLogger("lb")
 

@@ -42,7 +42,7 @@ def rejection_message(target: Path) -> str:
 
 
 def take_over(
-    file: ConfigFile, admin_socket: str, *, allowed: bool, refuse: Callable[[Carried], str] = lambda _: ""
+    file: ConfigFile, admin_socket: str, *, refuse: Callable[[Carried], str] = lambda _: ""
 ) -> Path | None:
     """Back up a hand-written haproxy.cfg and save its settings.
 
@@ -50,14 +50,11 @@ def take_over(
     `file` must be open. See `keep_accepted` for `refuse`.
 
     Raises:
-        ConfigError: the file is hand-written and a take-over is not `allowed`.
         SwapError: the file cannot be read, or the backup cannot be written.
     """
     found = read_from_disk(file)
     if found.content is None or not found.is_user_managed:
         return None
-    if not allowed:
-        raise ConfigError(rejection_message(file.target))
     adoption = keep_accepted(import_settings(found.content, admin_socket), refuse)
     for loss in adoption.lost[:MAX_LOGGED_LOSSES]:
         log.warning("not carried over", extra={"file": file.target, "what": str(loss)})

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BLANK_DIGEST, set_digest
 from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
 from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
@@ -45,21 +44,12 @@ def file(target: Path):
     file.close()
 
 
-def test_hand_written_file_is_rejected_with_advice(file: ConfigFile, target: Path) -> None:
-    with pytest.raises(
-        ConfigError, match=r"gossip-lb did not write it \(--take-over keeps it as haproxy.cfg.bak-TIME"
-    ):
-        take_over(file, SOCKET, allowed=False)
-    assert target.read_bytes() == FOREIGN
-    assert list(target.parent.glob("*.bak-*")) == []
-
-
 def test_original_is_kept_byte_for_byte_before_anything_is_replaced(
     file: ConfigFile, target: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     if os.geteuid() == 0:
         os.chown(target, 12, 34)
-    backup = take_over(file, SOCKET, allowed=True)
+    backup = take_over(file, SOCKET)
     assert backup is not None
     assert target.read_bytes() == FOREIGN
     file.swap(OURS)
@@ -84,14 +74,14 @@ def test_log_names_fifty_losses_and_the_summary_counts_all(
     file: ConfigFile, target: Path, caplog: pytest.LogCaptureFixture, lost: int, logged: int
 ) -> None:
     target.write_text("".join(f"frontend f{number}\n    bind :80\n" for number in range(lost)))
-    assert take_over(file, SOCKET, allowed=True) is not None
+    assert take_over(file, SOCKET) is not None
     assert [record.getMessage() for record in caplog.records].count("not carried over") == logged
     assert caplog.records[-1].lost == lost
 
 
 def test_repeated_take_over_makes_no_second_backup(file: ConfigFile, target: Path) -> None:
-    first = take_over(file, SOCKET, allowed=True)
-    second = take_over(file, SOCKET, allowed=True)
+    first = take_over(file, SOCKET)
+    second = take_over(file, SOCKET)
     assert first is not None
     assert first == second
 
@@ -103,7 +93,7 @@ def test_generated_or_missing_file_needs_no_take_over(
     target.unlink()
     if content is not None:
         target.write_bytes(content)
-    assert take_over(file, SOCKET, allowed=False) is None
+    assert take_over(file, SOCKET) is None
 
 
 def test_backups_are_never_overwritten(file: ConfigFile, target: Path) -> None:
@@ -120,9 +110,9 @@ def test_nothing_is_replaced_once_there_are_too_many_backups(
         (target.parent / f"haproxy.cfg.bak-2{number:03}").write_bytes(b"")
     if excess:
         with pytest.raises(SwapError, match="delete those no longer needed"):
-            take_over(file, SOCKET, allowed=True)
+            take_over(file, SOCKET)
     else:
-        assert take_over(file, SOCKET, allowed=True) is not None
+        assert take_over(file, SOCKET) is not None
     assert target.read_bytes() == FOREIGN
 
 
@@ -148,7 +138,7 @@ ODD = [
 def test_damaged_carried_lines_are_imported_again_from_the_backup(
     file: ConfigFile, target: Path, content: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert take_over(file, SOCKET, allowed=True) is not None
+    assert take_over(file, SOCKET) is not None
     (target.parent / "haproxy.cfg.bak-later").mkdir()
     (target.parent / "haproxy.cfg.bak-0").write_text("global\n user older\n")
     (target.parent / CARRIED_NAME).write_text(content, "latin-1")
@@ -174,7 +164,7 @@ def test_unreadable_last_known_good_file_counts_as_missing(file: ConfigFile, tar
     file.good_path.mkdir()
     (target.parent / "haproxy.cfg.bak-x").mkdir()
     assert file.read_good() is None
-    assert take_over(file, SOCKET, allowed=True) is not None
+    assert take_over(file, SOCKET) is not None
 
 
 @pytest.mark.parametrize("bad", [(), (0,), (3,), (0, 6), (2, 3, 4), tuple(range(7))])
