@@ -381,9 +381,10 @@ class Steps:
             if why:
                 raise RolloutError(Result.UNHEALTHY, f"the soak failed: {why}")
             if now >= ends:
-                if now >= ends + MAX_EXTENSION or not soak.needs_more() or not poll.having(Verdict.YES):
+                reason = _reason_to_extend(soak, poll)
+                if not reason or now >= ends + MAX_EXTENSION:
                     break
-                self.say(f"too few responses so far: going on for up to {MAX_EXTENSION:g} s", "waiting")
+                self.say(f"{reason}: going on for up to {MAX_EXTENSION:g} s", "waiting")
             await self.host.sleep(SOAK_INTERVAL)
         for backend in soak.totals:
             self.say(soak.describe(backend))
@@ -436,6 +437,15 @@ class Steps:
 def reasons(reports: Mapping[str, Report | None]) -> str:
     """Return what each load balancer has reported, in one line."""
     return "; ".join(f"{name}: {_describe(reports[name])}" for name in sorted(reports))
+
+
+def _reason_to_extend(soak: Soak, poll: Poll) -> str:
+    """Return why a soak whose time is over cannot be judged yet, or ""."""
+    # HAProxy needs several timeouts to mark a hung server DOWN. Until then, the report is pending.
+    if pending := poll.having(Verdict.PENDING):
+        return reasons(pending)
+    gets_requests = bool(poll.having(Verdict.YES))
+    return "too few responses so far" if gets_requests and soak.needs_more() else ""
 
 
 def _unhealthy_error(reason: str, reports: Iterable[Report]) -> RolloutError:

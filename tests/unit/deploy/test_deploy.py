@@ -471,6 +471,21 @@ def test_a_soak_rejects_a_release_that_dies(host):
     assert_failed(host, host.run(soak=10), Result.UNHEALTHY, "web")
 
 
+@pytest.mark.parametrize(
+    ("last", "result", "seconds"),
+    [(UNHEALTHY, Result.UNHEALTHY, 15), (YES, Result.OK, 15), (None, Result.OK, 10 + MAX_EXTENSION)],
+)
+def test_a_soak_does_not_end_while_the_health_check_is_undecided(host, last, result, seconds):
+    def report(_):
+        if host.time < 5:
+            return YES
+        return last if last and host.time > 15 else Report(Verdict.PENDING, "the last check has timed out")
+
+    host.reports[USE] = report
+    outcome = host.run(soak=10)
+    assert (outcome.result, outcome.phases["soak"]) == (result, pytest.approx(seconds, abs=2))
+
+
 # --- the agent and the load balancers
 
 
