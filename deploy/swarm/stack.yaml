@@ -13,7 +13,7 @@ services:
     secrets: [gossip_key] # readable by every user in the container; set uid and mode as below to prevent that
     environment:
       GOSSIP_ENCRYPT_FILE: /run/secrets/gossip_key # also for an image whose agent lacks this default
-      GOSSIP_NODE: "{{.Node.Hostname}}-{{.Task.ID}}" # the status shows where the task runs
+      GOSSIP_NODE_NAME: "{{.Node.Hostname}}-{{.Task.ID}}" # the status shows where the task runs
       GOSSIP_SERVICE: "${SERVICES:-}" # overrides the image's GOSSIP_SERVICES, unless it is empty
       DEFAULT_GOSSIP_SERVICES: web=8000 # if neither names a service
     # A new task has three tries to get into rotation, 90 s in all. After one success, only its port is checked.

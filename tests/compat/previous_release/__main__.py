@@ -93,7 +93,8 @@ def missing_files(release: str) -> list[str]:
 def run_pytest(*arguments: str) -> int:
     command = [sys.executable, "-m", "pytest", "-q", "--require-programs", "-p", "expected_differences"]
     command += ["-o", f"testpaths={' '.join(SELECTION)}", *(f"--deselect={test}" for test in NOT_RUN)]
-    return subprocess.run([*command, *arguments], cwd=TREE, check=False).returncode
+    environment = os.environ | {"PYTHONPATH": str(TREE)}  # the tests' subprocesses need `MOVED_MODULES` too
+    return subprocess.run([*command, *arguments], cwd=TREE, env=environment, check=False).returncode
 
 
 def main(release: str, *arguments: str) -> int:

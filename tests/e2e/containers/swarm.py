@@ -73,7 +73,7 @@ class SwarmSite:
         self.wait_for_rotation(replicas)
 
     def containers(self, service: str, *filters: str) -> dict[str, DockerHost]:
-        """Return the hosts of a service's running containers, by ID, which is also the member's name."""
+        """Return the hosts of a service's running containers, by ID."""
         options = [f"--filter={each}" for each in (f"name={service}", *filters)]
         hosts = [host for host in self.rig.hosts if host.is_on]
         return {name: host for host in hosts for name in host.docker("ps", "-q", *options).split()}

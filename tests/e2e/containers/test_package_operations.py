@@ -179,9 +179,8 @@ def test_reload_applies_an_edit_or_asks_for_a_restart(site: Site) -> None:
     web.sh(f"printf 'GOSSIP_TAGS=\"role=backend,port=81\"\\nGOSSIP_PROFILE=wan\\n' >>{SETTINGS}")
     web.sh(f"gossip keygen >{KEY_FILE}; systemctl reload gossip-agent")
     eventually(lambda: "port=81" in balancer.sh("gossip members"), what="the new tag is announced")
-    eventually(
-        lambda: 'restart to apply" keys=profile,encrypt_file' in web.log("gossip-agent"), what="a warning"
-    )
+    warning = 'restart to apply" keys=profile,encrypt_file'
+    eventually(lambda: warning in web.log("gossip-agent"), what=lambda: web.log("gossip-agent"))
     web.sh(f"sed -i /GOSSIP_TAGS/d {SETTINGS}; systemctl reload gossip-agent")
     eventually(lambda: "port=" not in balancer.sh("gossip members"), what="the removed tags are withdrawn")
     balancer.sh("echo GOSSIP_LB_LISTEN=:81 >>/etc/gossip/lb.env; systemctl reload gossip-lb")

@@ -185,11 +185,15 @@ def is_one_cluster(site: SwarmSite) -> bool:
     """Return whether all five tasks run, and each sees all of them as alive."""
     tasks = site.containers("site_")
 
-    def sees_all(name: str) -> bool:
-        listing = tasks[name].docker("exec", name, "gossip", "members", "-status=alive", "-format=json")
-        return {member["name"] for member in json.loads(listing)["members"]} >= tasks.keys()
+    def query(task: str, *command: str) -> dict:
+        return json.loads(tasks[task].docker("exec", task, "gossip", *command, "-format=json"))
 
-    return len(tasks) == 5 and all(map(sees_all, tasks))
+    names = {query(task, "info")["agent"]["name"] for task in tasks}
+
+    def sees_all(task: str) -> bool:
+        return {member["name"] for member in query(task, "members", "-status=alive")["members"]} >= names
+
+    return len(names) == 5 and all(map(sees_all, tasks))
 
 
 @pytest.mark.parametrize("order", ["123", "321", "231", "312", "213"])

@@ -188,6 +188,6 @@ def test_images_have_the_libraries_of_the_lock_file_and_no_others():
 
 def test_swarm_members_are_named_after_their_host_and_a_load_balancer_keeps_its_name():
     services = yaml.safe_load((DEPLOY / "swarm" / "stack.yaml").read_text())["services"]
-    names = services["web"]["environment"]["GOSSIP_NODE"], services["haproxy"]["hostname"]
+    names = services["web"]["environment"]["GOSSIP_NODE_NAME"], services["haproxy"]["hostname"]
     web, balancer = (set(re.findall(r"\{\{(.*?)\}\}", name)) for name in names)
     assert (web, balancer) == ({".Node.Hostname", ".Task.ID"}, {".Node.Hostname"})
