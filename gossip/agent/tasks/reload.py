@@ -144,13 +144,13 @@ class Reloader:
         """Return the settings in `fresh` that only a restart can apply."""
         known = {*RELOADED, "encrypt_key"} if self._is_in_use(fresh.encrypt_key) else RELOADED
         keys = [key for key in changed_keys(self._agent.config, fresh) if key not in known]
-        # systemd copies the unit's key file only at startup, so `fresh` does not show a new key.
+        # `fresh` has systemd's copy of the unit's key file, and that copy may be outdated.
         version = await trio.to_thread.run_sync(
             key_file_version, os.environ, abandon_on_cancel=True, limiter=self._thread
         )
-        if version != self._key_file_version and "encrypt_file" not in keys:
-            keys.append("encrypt_file")
-        return keys
+        if version == self._key_file_version:
+            return keys
+        return [*(key for key in keys if key not in ("encrypt_key", "encrypt_file")), "encrypt_file"]
 
     def _is_in_use(self, key: str) -> bool:
         """Return whether `key` is the primary key, as it is after ``gossip keys`` updates the file."""
