@@ -82,11 +82,10 @@ def _keep_working_checks(
             addresses.setdefault(name.backend, []).append(host_port(server.host, server.port))
     trials = []
     with ThreadPoolExecutor(MAX_CONCURRENT_TRIALS) as pool:
-        for backend in config.backends:
-            wanted = render.settings_of(backend)
-            proxy = previous.proxies[backend] if backend in addresses else None
-            request = None if proxy is None else proxy.check_request
-            if proxy is None or request is None or not wanted.health_check or wanted.has_own_check_request:
+        for backend in (name for name in config.backends if name in addresses):
+            wanted, proxy = render.settings_of(backend), previous.proxies[backend]
+            request = proxy.check_request
+            if request is None or not wanted.health_check or wanted.has_own_check_request:
                 continue
             if not prints_https:  # the template decides about that header
                 wanted = msgspec.structs.replace(wanted, health_check_https=HTTPS_HEADER in request.headers)

@@ -131,7 +131,7 @@ def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: File
     return replace(
         plan,
         own_listeners=plan.own_listeners | own,
-        reserved_names=plan.reserved_names | {server.name.server for server in servers},
+        reserved_names=frozenset(server.name.server for server in servers),
         static_servers=static if isinstance(renderer, ManagedBlockRenderer) else {},
     )
 
