@@ -1,0 +1,61 @@
+"""The errors and warnings with which a site reports that automatic certificates cannot work."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.site import automatic
+from tests.integration.lb.site.site_harness import SHOP, Host
+from tests.support.certificates import ROOT_CA
+
+ROOT_MOUNT = b"1 0 0:1 / / rw - overlay overlay rw\n2 1 8:1 /caf\xe9 /mnt rw - ext4 /dev/sda1 rw\n"
+"""A container's mounts. A path need not be UTF-8."""
+
+
+def warnings_of(host: Host, route: str = SHOP, **flags) -> tuple[str, ...]:
+    return host.generated(acme_email="ops@example.com", routes={route: "web"}, **flags).warnings
+
+
+def test_acme_library_is_needed_only_for_acme_email(host, monkeypatch):
+    monkeypatch.setitem(sys.modules, "acme", None)
+    assert host.generated().warnings == ()
+    with pytest.raises(ConfigError, match="acme_email needs the Python library acme"):
+        warnings_of(host)
+
+
+def test_ca_file_must_contain_a_certificate(host):
+    assert warnings_of(host, acme_ca_file=host.write("root.pem", ROOT_CA.pem)) == ()
+    with pytest.raises(ConfigError, match=r"root\.pem has no certificate"):
+        warnings_of(host, acme_ca_file=host.write("root.pem", "404 Not Found"))
+
+
+def test_site_without_a_public_host_name_gets_a_warning(host):
+    (warning,) = warnings_of(host, "shop.internal")
+    assert warning.startswith("acme_email orders nothing")
+
+
+@pytest.mark.parametrize(
+    ("is_in_image", "mount", "warns"),
+    [
+        pytest.param(True, "/ /elsewhere rw - ext4", True, id="no volume"),
+        pytest.param(True, "/volumes/lb {directory} rw - ext4", False, id="volume"),
+        pytest.param(True, "/ {directory.parent} rw - ext4", False, id="disk above"),
+        pytest.param(True, "/ {directory} rw - tmpfs", True, id="own tmpfs"),
+        pytest.param(True, "/lb {directory} rw - tmpfs", False, id="the host's tmpfs"),
+        pytest.param(False, "/ /elsewhere rw - ext4", False, id="no container"),
+    ],
+)
+def test_container_warns_if_its_certificates_would_not_outlast_it(
+    host, monkeypatch, is_in_image, mount, warns
+):
+    line = f"3 1 8:1 {mount.format(directory=host.directory)} source rw\n"
+    monkeypatch.setattr(automatic, "IS_IN_IMAGE", is_in_image)
+    monkeypatch.setattr(automatic, "_MOUNTS", Path(host.write("mountinfo", ROOT_MOUNT + line.encode())))
+    expected = [f"{host.directory} is not a volume"] if warns else []
+    assert [warning.partition(",")[0] for warning in warnings_of(host)] == expected
+
+
+def test_mount_table_without_a_root_has_no_volume():
+    assert not automatic.is_on_volume(Path("/etc/haproxy"), "2 1 0:2 / /proc rw - proc proc rw\n")

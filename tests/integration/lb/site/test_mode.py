@@ -1,0 +1,85 @@
+"""The mode for the settings and the existing haproxy.cfg, and the guards for the operator's lines."""
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.files.origin import FileOnDisk
+from lb.site.load import load_site
+from lb.site.mode import SiteMode, needs_take_over
+from tests.integration.lb.site.site_harness import NOTHING, OWN, TEMPLATE, Host, on_disk, rendered
+
+FILES = {
+    "no file": lambda _: NOTHING,
+    "generated": lambda host: on_disk(rendered(host.generated())),
+    "own": lambda _: on_disk(OWN.encode()),
+    "own with servers": lambda host: on_disk(rendered(host.in_place())),
+    "from a plain template": lambda host: on_disk(rendered(host.from_plain_template())),
+    "deleted generated": lambda host: FileOnDisk(None, rendered(host.generated())),
+    "deleted own": lambda host: FileOnDisk(None, rendered(host.in_place())),
+    "own that haproxy ran": lambda host: FileOnDisk(OWN.encode(), rendered(host.in_place())),
+}
+
+
+def situation(host: Host, file: str, given: str):
+    """Return the settings with the flags named in `given`, and the haproxy.cfg called `file`."""
+    found = FILES[file](host)
+    choices = {
+        "backend": {"backends": ("web",)},
+        "take-over": {"take_over": True},
+        "plain": {"template": host.write("plain.cfg", OWN)},
+        "jinja": {"template": host.write("template.j2", TEMPLATE)},
+    }
+    return host.settings(
+        **{key: value for name in given.split() for key, value in choices[name].items()}
+    ), found
+
+
+@pytest.mark.parametrize(
+    ("file", "given", "mode"),
+    [
+        ("no file", "", SiteMode.GENERATED),
+        ("own", "backend", SiteMode.IN_PLACE),
+        ("no file", "backend", SiteMode.GENERATED),
+        ("no file", "plain", SiteMode.PLAIN_TEMPLATE),
+        ("no file", "jinja", SiteMode.GENERATED),
+        ("generated", "backend", SiteMode.GENERATED),
+        ("deleted generated", "", SiteMode.GENERATED),
+        ("own", "backend take-over", SiteMode.GENERATED),
+        ("own with servers", "backend", SiteMode.IN_PLACE),
+        ("own that haproxy ran", "backend", SiteMode.IN_PLACE),
+        ("deleted own", "plain", SiteMode.PLAIN_TEMPLATE),
+        ("from a plain template", "backend", SiteMode.IN_PLACE),
+        ("from a plain template", "backend plain", SiteMode.PLAIN_TEMPLATE),
+        ("from a plain template", "take-over", SiteMode.GENERATED),
+    ],
+)
+def test_mode_follows_from_the_file_and_the_flags(host, file, given, mode):
+    site = load_site(*situation(host, file, given))
+    assert site.mode is mode
+    assert (b"frontend www" in rendered(site)) == (mode is not SiteMode.GENERATED)
+    edited_by_operator = {
+        SiteMode.IN_PLACE: host.config,
+        SiteMode.PLAIN_TEMPLATE: host.directory / "plain.cfg",
+    }
+    assert site.user_config_path == edited_by_operator.get(mode)
+
+
+@pytest.mark.parametrize(
+    ("file", "given", "error"),
+    [
+        ("own", "", "gossip-lb did not write it"),
+        ("own", "backend plain", "gossip-lb did not write it"),
+        ("deleted own", "backend", r"haproxy\.cfg is gone: restore it"),
+        ("from a plain template", "", "start with that --template again"),
+    ],
+)
+def test_settings_that_would_lose_the_operators_lines_are_rejected(host, file, given, error):
+    with pytest.raises(ConfigError, match=error):
+        load_site(*situation(host, file, given))
+
+
+@pytest.mark.parametrize(
+    ("file", "given", "is_needed"), [("own", "", True), ("own", "backend", False), ("no file", "", False)]
+)
+def test_only_replacing_the_operators_file_is_a_take_over(host, file, given, is_needed):
+    assert needs_take_over(*situation(host, file, given)) == is_needed
