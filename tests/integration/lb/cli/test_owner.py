@@ -52,7 +52,8 @@ async def test_status_reports_a_rejected_edit_and_a_backend_without_healthy_serv
 
     async def says(code: int, words: str) -> bool:
         found = await trio.to_thread.run_sync(run, ["status", f"--config-path={site.config}"])
-        return words in capsys.readouterr().out and found == code
+        # The text is wrapped, at positions that depend on the length of the test's directory.
+        return words in " ".join(capsys.readouterr().out.split()) and found == code
 
     async with balancing(site, **FLAGS) as scene:
         async with web_servers("a") as ports:
