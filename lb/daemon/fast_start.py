@@ -127,11 +127,10 @@ def _start(start: Start, target: Path, *, may_need_fallback: bool = False) -> bo
 
     def prepare() -> None:
         haproxy.reset_state_file()
-        if may_need_fallback:
-            with suppress(SwapError):
-                if file.read() is None:  # the last known good file has the operator's lines too
-                    file.write_sibling(target.name, file.read_good() or b"")
-                fallback.install_fallback()
+        with suppress(SwapError):
+            if file.read() is None:  # the last known good file has the operator's lines too
+                file.write_sibling(target.name, file.read_good() or b"")
+            fallback.install_fallback()
 
     supervisor = start.supervisor(haproxy, DEFAULT_STOP_TIMEOUT, prepare)
 

@@ -28,7 +28,7 @@ async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
         stopped = await supervisor.stop()
     if stopped is not None:
         with suppress(OSError):  # otherwise the next run would wait for a response on this socket
-            master.unlink(missing_ok=True)
+            master.unlink()
     return stopped
 
 
