@@ -79,6 +79,8 @@ class CurrentSite:
         """Start with the servers of the previous run."""
         self._is_taking_over = restored.origin is FileOrigin.FOREIGN
         self._controller.start_from(restored.claims, is_replacing=self._is_taking_over)
+        if self.site.mode is SiteMode.IN_PLACE and restored.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED):
+            self._target.changes.expected = self.site.user_config  # the operator may have edited it since
 
     def _note_decision(self, step: PlanStep, _now: float) -> None:
         self._is_taking_over &= not step.after.servers
@@ -166,9 +168,8 @@ class CurrentSite:
     def _read_in_place(self) -> tuple[bytes, FileSet]:
         path = Path(self.site.settings.config_path)
         self._target.file.follow_link(path)
-        return read_bounded(path, "configuration", MAX_CONFIG_BYTES), find_files(
-            self.site.settings, self.site
-        )
+        content = read_bounded(path, "configuration", MAX_CONFIG_BYTES)
+        return content, find_files(self.site.settings, self.site)
 
     async def _verified(self, settings: LbConfig) -> Site:
         check_members_stay(self.site.settings, settings, self._controller.decisions.members.values())

@@ -168,8 +168,7 @@ class Daemon:
             return
         content, self._unwritten = self._unwritten, None
         if content is not None:
-            site, file = self.current.site, self._core.target.file
-            await trio.to_thread.run_sync(write_managed_blocks, site, file, content)
+            await trio.to_thread.run_sync(write_managed_blocks, self.current.site, self._core.target, content)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._supervisor.run)
             # HAProxy needs a moment before it can report which configuration it runs.

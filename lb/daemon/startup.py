@@ -16,6 +16,7 @@ from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.haproxy.process.inspection import files_read_by
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
+from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.takeover.take_over import take_over
 from lb.policy.plan import make_plan
 from lb.settings.config import LbConfig
@@ -152,12 +153,13 @@ def _check_in_place(site: Site, file: ConfigFile, wanted: bytes) -> bytes | None
     return None
 
 
-def write_managed_blocks(site: Site, file: ConfigFile, content: bytes) -> None:
+def write_managed_blocks(site: Site, target: SyncTarget, content: bytes) -> None:
     """Replace the operator's haproxy.cfg with the validated `content`, unless the file has changed since.
 
     Call this only once the agent runs, so that a start that fails leaves the file as it was.
     """
     try:
-        file.swap(content, may_replace=(site.user_config,), should_validate=False)
+        target.file.swap(content, may_replace=(site.user_config,), should_validate=False)
+        target.changes.expected = content
     except SwapError as error:
         log.warning("cannot try the configuration", extra={"reason": str(error)})

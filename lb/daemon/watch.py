@@ -23,6 +23,7 @@ from lb.haproxy.process.inspection import running_master
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.site.https_files import HttpsFiles
+from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.system.file_watch import WatchedFiles, is_being_written, stamps_of
 
@@ -82,7 +83,8 @@ class EditWatcher:
         with WatchedFiles(watched_paths, fingerprint, POLL_INTERVAL) as files:
             first = await files.poll()
             has_unread_files = bool(self._files) and not self._current.site.files.is_known
-            known, retry_at = None if has_unread_files else first, math.inf
+            must_compare = has_unread_files or self._current.site.mode is SiteMode.IN_PLACE
+            known, retry_at = None if must_compare else first, math.inf
             while True:
                 known, retry_at = await files.settled_change(known, retry_at, self._note_writing), math.inf
                 try:
