@@ -1,0 +1,120 @@
+"""The daemon drains failing and hung servers, keeps busy servers, and logs why."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from gossip.backoff import Backoff
+from lb.policy.view import CheckState, ServerName
+from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
+from tests.integration.lb.log_events import logged
+from tests.integration.lb.run_harness import Balanced, balancing
+from tests.integration.lb.user_config_harness import get
+from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
+from tests.support.waiting import TIMEOUT, eventually_async
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+HOUR = 3600.0
+
+
+async def is_drained(scene: Balanced, server: str) -> bool:
+    return (await scene.haproxy.observer.view()).servers[ServerName("web", server)].is_drained
+
+
+async def is_in_rotation(scene: Balanced, server: str) -> bool:
+    return not await is_drained(scene, server)
+
+
+async def fail_request(stream: trio.SocketStream) -> None:
+    try:
+        if await stream.receive_some():
+            await stream.send_all(b"HTTP/1.1 500 Error\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+    except trio.BrokenResourceError:
+        pass  # HAProxy resets the connections of its health checks
+
+
+async def test_an_ejection_ends_with_its_setting_and_with_gossip_lb(site, caplog, monkeypatch) -> None:
+    async def request_and_check() -> bool:
+        await get(site)
+        return await is_drained(scene, "bad")
+
+    monkeypatch.setattr("lb.policy.traffic.ejection.BACKOFF", Backoff(HOUR, HOUR))
+    monkeypatch.setattr("lb.daemon.watchdog_process.WATCHDOG_TIMEOUT", TIMEOUT)
+    ejecting = {"start_haproxy": False, "backend": {"web": {"eject": True}}}
+    async with web_servers("good") as ports, site.running(site.content({})), trio.open_nursery() as nursery:
+        (listener,) = await nursery.start(partial(trio.serve_tcp, fail_request, 0, host=HOST))
+        async with balancing(site, **ejecting) as scene:
+            await scene.join_server("good", ports["good"])
+            await scene.join_server("bad", listener.socket.getsockname()[1])
+            await scene.runs("good", "bad")
+            await eventually_async(request_and_check)
+            ejected = records(caplog, "server ejected")[0]
+            failed, total = map(int, ejected.failed.split("/"))
+            assert (ejected.event, ejected.server) == ("lb.eject", "web/bad")
+            assert 0 < failed <= total
+            assert ejected.others_failed.startswith("0/")
+            assert 0 < getattr(ejected, "for") <= HOUR
+
+            await scene.reload(start_haproxy=False)
+            await eventually_async(partial(is_in_rotation, scene, "bad"))
+            assert "ejection is off" in records(caplog, "ejection ended")[-1].reason
+            assert {record.server for record in logged(caplog, "lb.eject")} == {"web/bad"}
+
+            await scene.reload(**ejecting)
+            await eventually_async(request_and_check)
+        assert await is_in_rotation(scene, "bad")
+        nursery.cancel_scope.cancel()
+    assert not logged(caplog, "lb.silent")
+
+
+async def test_a_hung_host_is_drained_until_its_server_responds(site: HAProxySite, caplog) -> None:
+    def hangs() -> list:
+        return [record for record in logged(caplog, "lb.silent") if record.server == "web/hung"]
+
+    gate, start = Gate(), trio.current_time()
+    async with (
+        web_servers("good") as good,
+        web_servers("hung", gate=gate) as hung,
+        balancing(site) as scene,
+        trio.open_nursery() as clients,
+    ):
+        for name, port in (good | hung).items():
+            await scene.join_server(name, port)
+        await scene.runs("good", "hung")
+        scene.crash("hung")
+        await eventually_async(lambda: clients.start_soon(get, site) or gate.requests)
+        await eventually_async(partial(is_drained, scene, "hung"))
+        assert hangs()[0].getMessage() == "server and agent are silent: others get the requests"
+        assert hangs()[0].requests > 0
+        assert 0 <= getattr(hangs()[0], "for") <= trio.current_time() - start
+        gate.open()
+        await eventually_async(lambda: hangs()[-1].getMessage() == "silent server answers again")
+        clients.cancel_scope.cancel()
+
+
+async def test_the_last_server_is_kept_with_one_warning_while_its_checks_time_out(site, caplog, monkeypatch):
+    async def poll_until(condition) -> None:
+        with trio.fail_after(TIMEOUT):
+            while not condition():
+                await wait_for_polls(scene, 1)
+
+    def has_passed() -> bool:
+        server = scene.balancer._haproxy.observer.latest.servers.get(ServerName("web", "a"))
+        return server is not None and server.check.state is CheckState.PASSED
+
+    monkeypatch.setattr("lb.daemon.traffic.BUSY_LOG_INTERVAL", HOUR)
+    gate = Gate(is_open=True)
+    checks = {"health_check": "/", "health_check_interval": "100ms", "haproxy": {"timeout_check": "100ms"}}
+    async with web_servers("a", gate=gate) as ports, balancing(site, **checks) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        for _ in range(3):
+            await wait_for_polls(scene, 1)
+            await poll_until(has_passed)
+        gate.close()
+        await poll_until(lambda: logged(caplog, "lb.busy"))
+        checks_so_far = gate.requests
+        await poll_until(lambda: gate.requests >= checks_so_far + 3)
+    assert [record.backend for record in logged(caplog, "lb.busy")] == ["web"]
