@@ -1,0 +1,120 @@
+"""A network namespace for agents in the test's process, so that real network faults can run on virtual time.
+
+The machine has two networks, and the address ``.1`` in each:
+
+    eth0  10.0.1.0/24  with the default route, which leads nowhere
+    eth1  10.0.2.0/24
+
+The other addresses of both networks play other machines. An agent can bind to them, but no interface lists
+them. An agent that listens on all addresses needs its own port.
+"""
+
+import ctypes
+import socket
+import subprocess
+from collections import Counter
+from contextlib import contextmanager
+from pathlib import Path
+
+import trio
+
+from tests.integration.agent.harness import running
+from tests.support.isolation import CLONE_NEWNET
+from tests.support.netns import run
+
+LIBC = ctypes.CDLL(None)
+OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
+PORT = 7946
+SETUP = """
+link set lo up
+link add eth0 type veth peer name eth1
+link set eth0 up
+link set eth1 up
+address add 10.0.1.1/32 dev eth0
+address add 10.0.2.1/32 dev eth1
+route add local 10.0.1.0/24 dev lo src 10.0.1.1
+route add local 10.0.2.0/24 dev lo src 10.0.2.1
+route add default dev eth0
+"""
+
+
+class Network:
+    """Changes the namespace of a test."""
+
+    def __init__(self, outside, inside):
+        self._outside, self._inside = outside, inside
+
+    def ip(self, commands):
+        subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+
+    def iptables(self, arguments):
+        run("iptables", *arguments.split())
+
+    def drop(self, rule):
+        """Drop the packets that match an iptables rule."""
+        self.iptables(f"-A INPUT {rule} -j DROP")
+
+    def heal(self):
+        self.iptables("-F INPUT")
+
+    def call_inside(self, function, *arguments):
+        """Call `function` in the namespace. For Trio's threads, which outlive a test."""
+        _enter(self._inside)
+        try:
+            return function(*arguments)
+        finally:
+            _enter(self._outside)
+
+
+def _enter(namespace):
+    assert LIBC.setns(namespace.fileno(), CLONE_NEWNET) == 0
+
+
+@contextmanager
+def private_network():
+    """Keep this thread in a new network namespace until the block ends."""
+    with OWN_NAMESPACE.open() as outside:
+        assert LIBC.unshare(CLONE_NEWNET) == 0
+        try:
+            with OWN_NAMESPACE.open() as inside:
+                network = Network(outside, inside)
+                network.ip(SETUP)
+                yield network
+        finally:
+            _enter(outside)
+
+
+class FakeDns:
+    """Resolves only the names in `hosts`."""
+
+    def __init__(self):
+        self.hosts = {}
+        self.delays = {}
+        """Seconds that the lookup of a name takes."""
+        self.lookups = Counter()
+        self._getaddrinfo = socket.getaddrinfo
+
+    def getaddrinfo(self, host, port, family=0, type=0, proto=0, flags=0):
+        if flags & socket.AI_NUMERICHOST:
+            return self._getaddrinfo(host, port, family, type, proto, flags)
+        if not (found := self.hosts.get(host.decode())):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [(0, type, 0, host.decode(), (address, port)) for address in found]
+
+    async def run_without_thread(self, function, *arguments, **_options):
+        """Replace `trio.to_thread.run_sync`, because virtual time does not wait for a thread."""
+        name = arguments[0].decode() if arguments and isinstance(arguments[0], bytes) else ""
+        self.lookups[name] += 1
+        await trio.sleep(self.delays.get(name, 0))
+        return function(*arguments)
+
+
+def agent_at(name, host, port=PORT, **settings):
+    """Run an agent on a fixed port. With an empty `host`, it listens on all addresses."""
+    return running(name, "127.0.0.1", bind=f"{host}:{port}", **settings)
+
+
+def logged(caplog, message, *fields):
+    """Return the `fields` of each log record with this message, as text."""
+    records = [record for record in caplog.records if record.msg == message]
+    return [tuple(str(getattr(record, field)) for field in fields) for record in records]

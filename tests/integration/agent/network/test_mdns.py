@@ -1,0 +1,79 @@
+"""``--discover`` with real multicast DNS, which stays in the test's network namespace."""
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from gossip.agent.config.settings import AgentConfig
+from gossip.agent.log.rate_limit import LogRateLimiter
+from gossip.agent.tasks.mdns import _join, _open
+from gossip.errors import StartError
+from tests.integration.agent.harness import eventually, join, statuses
+from tests.integration.agent.network.private_network import PORT, agent_at, logged
+
+pytestmark = [pytest.mark.needs("netns"), pytest.mark.usefixtures("network")]
+
+
+def listening_interfaces():
+    """Return the interfaces that are in the multicast group of mDNS, each with its IP version."""
+    found, interface = set(), ""
+    for row in map(str.split, Path("/proc/thread-self/net/igmp").read_text().splitlines()[1:]):
+        if row[0] in ("FB0000E0", "E00000FB"):
+            found.add(f"{interface}/4")
+        interface = row[1] if ":" in row else interface
+    if (groups := Path("/proc/thread-self/net/igmp6")).exists():
+        rows = map(str.split, groups.read_text().splitlines())
+        found |= {f"{row[1]}/6" for row in rows if row[2] == "ff0200000000000000000000000000fb"}
+    return found
+
+
+async def test_agents_discover_each_other_and_close_their_sockets(network, monkeypatch, caplog):
+    run_sync = trio.to_thread.run_sync
+    monkeypatch.setattr(trio.to_thread, "run_sync", partial(run_sync, network.call_inside))
+    async with (
+        agent_at("a", "10.0.1.1", 7001, discover="web") as a,
+        agent_at("b", "10.0.1.1", 7002, discover="web") as b,
+    ):
+        await eventually(lambda: logged(caplog, "joined discovered agents", "contacted"), "a join")
+        await eventually(lambda: statuses(a) == statuses(b) == {"a": "alive", "b": "alive"}, "one cluster")
+        assert listening_interfaces() == {"eth0/4"}
+    await eventually(lambda: not listening_interfaces(), "the sockets to close")
+
+
+@pytest.mark.needs("ipv6")
+@pytest.mark.parametrize(
+    ("host", "settings", "expected"),
+    [
+        ("0.0.0.0", {}, {"lo/4", "eth0/4", "eth1/4"}),
+        ("0.0.0.0", {"mdns_interface": "eth1"}, {"eth1/4"}),
+        ("10.0.2.1", {}, {"eth1/4"}),
+        ("10.0.2.1", {"mdns_interface": "eth0"}, {"eth0/4"}),
+        ("10.0.2.1", {"mdns_disable_ipv4": True}, {"eth1/6"}),
+        ("fd00::1", {}, {"eth1/6"}),
+        ("fd00::1", {"mdns_disable_ipv6": True}, {"eth1/4"}),
+        ("::", {}, {"eth1/6"}),
+    ],
+)
+def test_settings_select_the_interfaces_and_the_ip_version(network, host, settings, expected):
+    network.ip("address flush dev eth0 scope link\naddress add fd00::1/64 dev eth1 nodad")
+    with _open(AgentConfig(**settings), host):
+        assert listening_interfaces() == expected
+
+
+def test_interface_without_an_address_is_a_start_error(network):
+    network.ip("address flush dev eth1")
+    with pytest.raises(StartError, match="interface 'eth1' has no IPv4 address"):
+        _open(AgentConfig(mdns_interface="eth1"), "10.0.1.1")
+
+
+async def test_members_are_not_joined_again_and_a_failed_join_is_logged_once(caplog):
+    limiter = LogRateLimiter()
+    async with agent_at("a", "10.0.1.2") as a, agent_at("b", "10.0.1.3") as b:
+        await join(a, b)
+        for _ in range(2):
+            await _join(a, [f"10.0.1.3:{PORT}", f"10.0.1.4:{PORT}"], limiter)
+    assert logged(caplog, "joined discovered agents") == []
+    ((reason,),) = logged(caplog, "cannot join a discovered agent", "reason")
+    assert reason.startswith("Failed to join 10.0.1.4")
