@@ -120,11 +120,12 @@ class FakeEngine:
 @asynccontextmanager
 async def serving(handler, address):
     """Pass each connection to `handler`. `address` is the path of a Unix socket, or a host and a port."""
-    with trio.socket.socket(socket.AF_UNIX if isinstance(address, str) else socket.AF_INET) as sock:
+    with socket.socket(socket.AF_UNIX if isinstance(address, str) else socket.AF_INET) as sock:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        await sock.bind(address)
+        sock.bind(address)  # Trio binds a path in a thread, and virtual time does not wait for threads
         sock.listen()
+        listener = trio.SocketListener(trio.socket.from_stdlib_socket(sock))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, handler, [trio.SocketListener(sock)])
+            nursery.start_soon(trio.serve_listeners, handler, [listener])
             yield
             nursery.cancel_scope.cancel()

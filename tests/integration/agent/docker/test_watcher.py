@@ -8,6 +8,7 @@ from itertools import pairwise
 import pytest
 import trio
 
+from gossip.agent.docker import sockets
 from gossip.agent.docker.announcer import STARTUP_TIMEOUT
 from gossip.agent.docker.watcher import (
     FAST_PROBE_PERIOD,
@@ -375,3 +376,22 @@ async def test_omitted_containers_are_logged_once(autojump_clock, engine, caplog
         assert agent.members()[0].tags["svc.api"] == ":80"
     assert logged(caplog, "containers left out: the tags of this agent are full", "places") == [(omitted,)]
     assert logged(caplog, "containers left out: the agent itself has this service", "services") == [("api",)]
+
+
+async def test_agent_does_not_switch_to_podman_while_docker_restarts(
+    autojump_clock, engine, tmp_path, monkeypatch, caplog
+):
+    podman = FakeEngine(tmp_path / "podman.sock")
+    monkeypatch.setattr(sockets, "DOCKER_SOCKET", engine.path)
+    monkeypatch.delenv("DOCKER_HOST", raising=False)
+    monkeypatch.setenv("CONTAINER_HOST", f"unix://{podman.path}")
+    engine.add("one", 8001)
+    async with running("a", HOST, docker=True) as agent:
+        ((reason,),) = logged(caplog, "cannot follow the container engine: retrying", "reason")
+        assert reason == f"no such file or directory (other sockets looked for: {podman.path})"
+        async with serving(engine.serve, engine.path):
+            await trio.sleep(1.0)
+        (tmp_path / "docker.sock").unlink()
+        async with serving(podman.serve, podman.path):
+            await trio.sleep(5.0)
+        assert (servers(agent), podman.requests) == ([":8001"], [])
