@@ -9,10 +9,12 @@ from tests.integration.agent.network.private_network import FakeDns, private_net
 
 
 @pytest.fixture
-def network():
+def network(caplog):
     """Run the test in a new network namespace. Threads that exist already stay outside."""
     with private_network() as made:
         yield made
+    bugs = [record.message for record in caplog.get_records("call") if record.exc_info]
+    assert not bugs
 
 
 @pytest.fixture

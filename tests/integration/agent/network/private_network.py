@@ -14,6 +14,7 @@ import socket
 import subprocess
 from collections import Counter
 from contextlib import contextmanager
+from ipaddress import ip_address
 from pathlib import Path
 
 import trio
@@ -21,6 +22,7 @@ import trio
 from tests.integration.agent.harness import running
 from tests.support.isolation import CLONE_NEWNET
 from tests.support.netns import run
+from tests.support.waiting import eventually
 
 LIBC = ctypes.CDLL(None)
 OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
@@ -28,6 +30,8 @@ PORT = 7946
 SETUP = """
 link set lo up
 link add eth0 type veth peer name eth1
+link set eth0 mtu 1200
+link set eth1 mtu 1200
 link set eth0 up
 link set eth1 up
 address add 10.0.1.1/32 dev eth0
@@ -36,6 +40,7 @@ route add local 10.0.1.0/24 dev lo src 10.0.1.1
 route add local 10.0.2.0/24 dev lo src 10.0.2.1
 route add default dev eth0
 """
+"""An MTU below 1280 turns IPv6 off, so that no link-local address appears in the middle of a test."""
 
 
 class Network:
@@ -46,6 +51,19 @@ class Network:
 
     def ip(self, commands):
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
+
+    def add_ipv6(self, interface, address):
+        """Give `interface` its only IPv6 address, and wait until the kernel has made the address usable."""
+        self.ip(
+            f"link set {interface} down\nlink set {interface} mtu 1500\n"
+            f"link set {interface} addrgenmode none\nlink set {interface} up\n"
+            f"address add {address}/64 dev {interface} nodad"
+        )
+        routes, local_route = (
+            Path("/proc/thread-self/net/ipv6_route"),
+            f"{ip_address(address).packed.hex()} 80",
+        )
+        eventually(lambda: local_route in routes.read_text(), what=f"a route to {address}")
 
     def iptables(self, arguments):
         run("iptables", *arguments.split())

@@ -8,9 +8,10 @@ import trio
 from gossip.agent.config import image_defaults
 from gossip.agent.diagnosis.doctor import LATE_REPLY_WAIT, ROUNDS
 from gossip.agent.node.seed_checks import SILENT_AFTER
-from gossip.agent.node.symptoms import RECENT
+from gossip.agent.node.symptoms import RECENT, WINDOW
 from gossip.drain.protocol import TAG
 from tests.integration.agent.harness import declare_failed, join, statuses
+from tests.integration.agent.keys_harness import NEW, OLD
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
 
 pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("dns")]
@@ -261,3 +262,29 @@ async def test_unresolved_seed_is_reported_while_the_agent_is_alone(autojump_clo
         assert status_text(a) == [f"a is alone, and its seed {seed} resolves to no address"]
         await join(b, a)
         assert status_text(a) == []
+
+
+async def test_lone_agent_reports_each_silent_seed_in_order(autojump_clock, network):
+    network.drop(f"-d {B}")
+    async with agent_at("a", A, retry_join=("[fd00::9]", B)) as a:
+        findings = (await a.doctor.examine()).findings
+    assert [finding.seen.split()[2] for finding in findings] == [B, "[fd00::9]"]
+
+
+async def test_member_that_has_left_is_no_network_fault(autojump_clock, network):
+    network.drop("-p udp")
+    async with pair() as (a, b):
+        await trio.sleep(PROBES)
+        assert len(status_text(a)) == 1
+        await b.leave()
+        await join(b, a)
+        assert (statuses(a)["b"], status_text(a)) == ("left", [])
+
+
+async def test_wrong_key_is_reported_on_both_sides_until_the_symptom_expires(autojump_clock):
+    async with agent_at("a", A, encrypt_key=OLD) as a, agent_at("b", B, encrypt_key=NEW) as b:
+        assert not (await b.driver.join([A])).contacted
+        for agent in (a, b):
+            assert [finding.check for finding in (await agent.doctor.examine()).findings] == ["key"]
+        await trio.sleep(WINDOW + 1)
+        assert (await a.doctor.examine()).findings == ()

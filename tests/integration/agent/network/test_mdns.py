@@ -57,7 +57,7 @@ async def test_agents_discover_each_other_and_close_their_sockets(network, monke
     ],
 )
 def test_settings_select_the_interfaces_and_the_ip_version(network, host, settings, expected):
-    network.ip("address flush dev eth0 scope link\naddress add fd00::1/64 dev eth1 nodad")
+    network.add_ipv6("eth1", "fd00::1")
     with _open(AgentConfig(**settings), host):
         assert listening_interfaces() == expected
 

@@ -3,9 +3,11 @@
 import pytest
 import trio
 
+from gossip.agent import startup
 from gossip.agent.node.advertise import IPV4_HEAD_START
 from gossip.agent.node.seed_checks import CHECK_INTERVAL
 from gossip.agent.tasks.address_watch import MISSED_CHECKS
+from gossip.agent.tasks.startup_join import REJOIN_WARN_AFTER
 from gossip.serf.effects import UserEventReceived
 from tests.integration.agent.harness import join, statuses
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
@@ -15,6 +17,8 @@ pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("d
 A, B, C = "10.0.1.2", "10.0.1.3", "10.0.1.4"
 SECOND_NETWORK = "10.0.2.2"
 ADOPTED = "advertising the address of the first join"
+WON = "name conflict won: keeping the name"
+STILL_ALONE = "cannot rejoin the cluster: still asking"
 
 
 def advertised(agent, name="a"):
@@ -62,7 +66,7 @@ async def test_default_route_is_preferred_if_seeds_respond_in_both_networks(auto
 @pytest.mark.needs("ipv6")
 @pytest.mark.parametrize("flag", ["start_join", "retry_join"])
 async def test_ipv6_address_of_a_dual_stack_seed_waits_for_the_head_start(autojump_clock, network, dns, flag):
-    network.ip("address add fd00::1/64 dev eth1 nodad")
+    network.add_ipv6("eth1", "fd00::1")
     dns.hosts["seeds"] = [B, "fd00::1"]
     async with agent_at("b", "[fd00::1]") as b:
         began = trio.current_time()
@@ -75,11 +79,9 @@ async def test_ipv6_address_of_a_dual_stack_seed_waits_for_the_head_start(autoju
 
 @pytest.mark.needs("ipv6")
 async def test_machine_without_ipv4_advertises_the_address_of_its_default_route(autojump_clock, network):
-    network.ip(
-        "address flush dev eth0\naddress flush dev eth1\n"
-        "address add fd00:1::1/64 dev eth0 nodad\naddress add fd00:2::1/64 dev eth1 nodad\n"
-        "route add unreachable ::/0 metric 1"
-    )
+    network.ip("address flush dev eth0\naddress flush dev eth1\nroute add unreachable ::/0 metric 1")
+    network.add_ipv6("eth0", "fd00:1::1")
+    network.add_ipv6("eth1", "fd00:2::1")
     for interface, expected in (("eth0", "fd00:1::1"), ("eth1", "fd00:2::1")):
         network.ip(f"route replace ::/0 dev {interface} metric 2000")
         async with agent_at("a", "[::]") as a:
@@ -157,3 +159,52 @@ async def test_newer_of_two_agents_with_one_name_stops(autojump_clock, caplog):
         assert f"the member at {A}:{PORT} has the same name" in newer.stop_reason
     lost = "name conflict lost: stopping; give this agent a unique name"
     assert logged(caplog, lost, "address", "for_us") == [(f"{C}:{PORT}", "0")]
+
+
+@pytest.mark.parametrize("has_voter", [False, True])
+async def test_older_agent_wins_a_direct_name_conflict(autojump_clock, monkeypatch, caplog, has_voter):
+    monkeypatch.setattr(startup, "time", lambda: 1.8e9 + trio.current_time())
+    async with agent_at("a", A) as older, agent_at("b", B) as b:
+        if has_voter:
+            await join(b, older)
+        await trio.sleep(5.0)
+        async with agent_at("a", C) as newer:
+            await join(newer, older)
+            await trio.sleep(10.0)
+            assert (older.has_stopped, newer.has_stopped) == (False, True)
+    assert set(logged(caplog, WON, "address", "for_us")) == {(f"{A}:{PORT}", str(int(has_voter)))}
+
+
+async def test_name_conflict_is_logged_once_and_diagnosed_by_a_third_member(autojump_clock, caplog):
+    settings = {"disable_name_resolution": True}
+    async with agent_at("a", A, **settings) as a, agent_at("b", B) as b, agent_at("a", C, **settings) as twin:
+        await join(a, b)
+        for _ in range(3):
+            await join(twin, b)
+            await trio.sleep(3.0)
+        findings = (await b.doctor.examine()).findings
+        assert not twin.has_stopped
+    (conflict,) = [finding for finding in findings if finding.check == "name"]
+    assert conflict.seen.startswith(f"two agents use the name: {A}:{PORT} and {C}:{PORT};")
+    lines = logged(caplog, "two agents use the same name", "member", "addr", "other")
+    assert set(lines) == {("a", f"{A}:{PORT}", f"{C}:{PORT}"), ("a", f"{C}:{PORT}", f"{A}:{PORT}")}
+    assert len(lines) <= 3  # one for each agent
+    assert logged(caplog, WON) == []
+
+
+async def test_agent_warns_if_no_member_of_its_previous_run_responds(autojump_clock, tmp_path, caplog):
+    snapshot = str(tmp_path / "snapshot")
+    async with agent_at("b", B) as b:
+        async with agent_at("a", A, snapshot_path=snapshot) as a:
+            await join(a, b)
+        await trio.sleep(1.0)
+        async with agent_at("a", A, snapshot_path=snapshot):
+            await trio.sleep(REJOIN_WARN_AFTER + 1)
+        assert logged(caplog, STILL_ALONE) == []
+    await trio.sleep(1.0)
+    async with agent_at("a", A, snapshot_path=snapshot):
+        await trio.sleep(REJOIN_WARN_AFTER - 1)
+        assert logged(caplog, STILL_ALONE) == []
+        await trio.sleep(2.0)
+    assert logged(caplog, STILL_ALONE, "members") == [("1",)]
+    assert logged(caplog, "rejoining the cluster of the last run", "members") == [("1",), ("1",)]
