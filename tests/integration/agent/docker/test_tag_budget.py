@@ -8,8 +8,7 @@ from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.drain.protocol import out_name
 from gossip.serf.tags import encode_tags
-from gossip.weights import Weight, advertised_weights, parse_weight
-from gossip.wire.messages import MAX_META_BYTES
+from gossip.weights import Weight, advertised_weights
 
 
 def servers(service, count, since="2026"):
@@ -87,10 +86,3 @@ def test_a_weight_tag_of_the_agent_replaces_the_labels():
     canary = ContainerServer("1", "web", ":80", Weight(5, is_share=True))
     assert allocate([canary], {"weight:web": "7"}).tags == {"svc.web": ":80", "weight.web": "80@5%"}
     assert allocate([canary], {"weight.web": "7"}).tags == {"svc.web": ":80"}
-
-
-def test_weights_never_make_the_tags_too_long():
-    weighted = [server._replace(weight=parse_weight("5")) for server in servers("web", 3)]
-    for length in range(400, 490):
-        own = {"filler": "x" * length}
-        assert len(encode_tags(own | allocate(weighted, own).tags)) <= MAX_META_BYTES

@@ -62,10 +62,11 @@ def test_settings_select_the_interfaces_and_the_ip_version(network, host, settin
         assert listening_interfaces() == expected
 
 
-def test_interface_without_an_address_is_a_start_error(network):
+@pytest.mark.parametrize(("host", "family"), [("10.0.1.1", "IPv4"), ("::", "IPv6")])
+def test_interface_without_an_address_is_a_start_error(network, host, family):
     network.ip("address flush dev eth1")
-    with pytest.raises(StartError, match="interface 'eth1' has no IPv4 address"):
-        _open(AgentConfig(mdns_interface="eth1"), "10.0.1.1")
+    with pytest.raises(StartError, match=f"interface 'eth1' has no {family} address"):
+        _open(AgentConfig(mdns_interface="eth1"), host)
 
 
 async def test_members_are_not_joined_again_and_a_failed_join_is_logged_once(caplog):
