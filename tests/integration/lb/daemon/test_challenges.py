@@ -47,6 +47,11 @@ def challenges_of(scene: Balanced) -> SharedChallenges:
     return SharedChallenges(scene.agent, ChallengeMap(path, socket, scene.balancer._applier))
 
 
+def is_listening(scene: Balanced) -> bool:
+    """Return whether the load balancer handles the challenge queries that arrive from now on."""
+    return scene.balancer._core.automatic._orders is not None
+
+
 async def answered(site: HAProxySite) -> list[str]:
     """Return the challenges that HAProxy answers."""
     paths = {each: f"/.well-known/acme-challenge/{each.partition('.')[0]}" for each in (A, B, C, D)}
@@ -79,6 +84,7 @@ async def test_both_balancers_answer_a_published_challenge_also_after_a_reload(s
     async with balancing(site, **settings) as first, second_balancer(first, other, **acme()) as second:
         await first.runs()
         await second.runs()
+        await eventually_async(lambda: is_listening(first))
         (site.directory / CHALLENGE_MAP_NAME).write_bytes(b"\xff damaged\n")
         for each in (A, B, A):
             await challenges_of(second).publish(each)
@@ -97,7 +103,7 @@ async def test_only_a_valid_challenge_from_a_load_balancer_is_answered(site: HAP
     async with balancing(site, **acme()) as scene:
         peer, host = await scene.join("lb-2", **DEFAULT_TAGS), await scene.join("host")
         await scene.runs()
-        await eventually_async(lambda: len(scene.agent.members()) == 3)
+        await eventually_async(lambda: is_listening(scene) and len(scene.agent.members()) == 3)
         queries = Queries(scene)
         await queries.send(host, A)
         await queries.send(peer, B, name="other")
@@ -122,6 +128,7 @@ async def test_a_limited_number_of_challenges_waits_for_haproxy_and_is_kept(site
                 await challenges_of(scene).publish(D)
         assert not (site.directory / CHALLENGE_MAP_NAME).read_bytes()
 
+        await eventually_async(lambda: is_listening(scene) and len(scene.agent.members()) == 2)
         queries = Queries(scene)
         for each in (A, B, C):
             await queries.send(peer, each)

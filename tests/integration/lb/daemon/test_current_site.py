@@ -38,6 +38,7 @@ async def has_loaded(scene: Balanced, text: str) -> None:
     """Wait until HAProxy has loaded a file with `text`, and gossip-lb has nothing left to do."""
     good = scene.site.config.resolve().with_name(GOOD_NAME)
     await eventually_async(lambda: good.exists() and text in good.read_text())
+    await eventually_async(lambda: text in scene.site.config.read_text())
     await scene.balancer._applier.wait_until_idle()
 
 

@@ -8,7 +8,7 @@ import trio
 from gossip.backoff import Backoff
 from lb.policy.view import CheckState, ServerName
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
-from tests.integration.lb.log_events import logged
+from tests.integration.lb.log_events import logged, messages
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
@@ -38,7 +38,8 @@ async def fail_request(stream: trio.SocketStream) -> None:
 async def test_an_ejection_ends_with_its_setting_and_with_gossip_lb(site, caplog, monkeypatch) -> None:
     async def request_and_check() -> bool:
         await get(site)
-        return await is_drained(scene, "bad")
+        is_ejected = messages(caplog, "lb.eject")[-1:] == ["server ejected"]
+        return is_ejected and await is_drained(scene, "bad")
 
     monkeypatch.setattr("lb.policy.traffic.ejection.BACKOFF", Backoff(HOUR, HOUR))
     monkeypatch.setattr("lb.daemon.watchdog_process.WATCHDOG_TIMEOUT", TIMEOUT)
@@ -83,8 +84,9 @@ async def test_a_hung_host_is_drained_until_its_server_responds(site: HAProxySit
         for name, port in (good | hung).items():
             await scene.join_server(name, port)
         await scene.runs("good", "hung")
-        scene.crash("hung")
         await eventually_async(lambda: clients.start_soon(get, site) or gate.requests)
+        scene.crash("hung")
+        await eventually_async(hangs)
         await eventually_async(partial(is_drained, scene, "hung"))
         assert hangs()[0].getMessage() == "server and agent are silent: others get the requests"
         assert hangs()[0].requests > 0
