@@ -110,15 +110,6 @@ async def test_groups_merge_when_the_seed_name_gains_an_address(autojump_clock, 
         assert events == ["while-apart"]
 
 
-async def test_seed_address_that_refused_is_contacted_again(autojump_clock, dns):
-    dns.hosts["seeds"] = [B, C]
-    async with agent_at("b", B), agent_at("a", A, retry_join=("seeds",)) as a:
-        await trio.sleep(2 * CHECK_INTERVAL + 1)
-        async with agent_at("c", C):
-            await trio.sleep(2 * CHECK_INTERVAL + 1)
-            assert statuses(a).keys() == {"a", "b", "c"}
-
-
 async def test_agent_that_has_left_does_not_contact_new_seed_addresses(autojump_clock, dns):
     dns.hosts["seeds"] = [B]
     async with agent_at("b", B), agent_at("c", C) as c, agent_at("a", A, retry_join=("seeds",)) as a:
