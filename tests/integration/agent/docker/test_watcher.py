@@ -255,7 +255,11 @@ async def test_failing_inspection_is_retried_and_does_not_delay_other_containers
     assert logged(caplog, "cannot inspect a container: retrying", "container") == [("one",)]
 
 
-@pytest.mark.parametrize(("published_on", "announced"), [("0.0.0.0", ""), (OTHER_HOST, OTHER_HOST)])
+@pytest.mark.parametrize(
+    ("published_on", "announced"),
+    [("0.0.0.0", ""), (OTHER_HOST, OTHER_HOST)],
+    ids=["any address", "one address"],
+)
 async def test_container_without_health_check_is_announced_once_it_listens(
     autojump_clock, engine, closed_port, published_on, announced
 ):
