@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.dry_start import listeners_of
+from gossip.agent.listening import listening
 from gossip.agent.log.exceptions import unwrap_group
 from gossip.agent.log.handlers import fields_in_messages
 from gossip.backoff import Backoff
@@ -29,7 +30,6 @@ from lb.policy.server_set import SettleConfig
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic, WorkerView
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.responder import DrainResponder
-from lb.system.listening import listening
 from lb.system.local_addresses import local_addresses
 from lb.system.probes import find_refusing
 

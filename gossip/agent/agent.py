@@ -23,6 +23,7 @@ from gossip.agent.events import Events, Flag
 from gossip.agent.holds import HoldKeeper
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import LeaveDrain
+from gossip.agent.listening import listening
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.handlers import LogRing
 from gossip.agent.node.driver import Driver, Observer
@@ -311,13 +312,12 @@ class Agent:
         """Collect events until the block ends or the agent stops. See `Events` for the arguments."""
         self.check_running()
         events = Events(self.members(), new_flag, checkpoint)
-        self.driver.observers.append(events.observe)
         self._on_stopped.add(events.close)
         try:
-            yield events
+            with listening(self.driver.observers, events.observe):
+                yield events
         finally:
             self._on_stopped.discard(events.close)
-            self.driver.observers.remove(events.observe)
             events.close()
 
     def check_running(self) -> None:

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from gossip.agent.listening import listening
 from gossip.drain.protocol import (
     BALANCER,
     CUT,
@@ -99,12 +100,8 @@ class LeaveDrain:
         asked = len(self._pending)
         if not asked:
             return
-        self._driver.observers.append(self._observe)
-        try:
-            with trio.move_on_at(self.deadline):
-                await self._query_until_drained()
-        finally:
-            self._driver.observers.remove(self._observe)
+        with listening(self._driver.observers, self._observe), trio.move_on_at(self.deadline):
+            await self._query_until_drained()
         after = Seconds(trio.current_time() - self._began)
         if self._pending or self._busy:
             silent, busy = sorted(self._pending - self._busy), sorted(self._busy)

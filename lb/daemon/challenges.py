@@ -12,6 +12,7 @@ from pathlib import Path
 import trio
 
 from gossip.agent.agent import Agent
+from gossip.agent.listening import listening
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.safe_read import read_bounded
@@ -20,7 +21,6 @@ from lb.certificates.automatic.orders import ChallengeError
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.peers.drain_replication import peer_balancers, peer_query
-from lb.system.listening import listening
 
 QUERY = "lb-challenge"
 MAX_CHALLENGES = 200

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import trio
 
+from gossip.agent.listening import listening
 from gossip.agent.node.driver import Driver
 from gossip.host_port import parse_port
 from gossip.serf.effects import Effect, MemberEvent
@@ -23,7 +24,6 @@ from gossip.serf.members import MemberStatus, SerfMember
 from lb.policy.plan import Registration
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
-from lb.system.listening import listening
 
 log = logging.getLogger("lb.deploy.last_view")
 

@@ -20,6 +20,7 @@ import trio
 from msgspec import Struct
 
 from gossip.agent.agent import Agent
+from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect, MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus, SerfMember
@@ -29,7 +30,6 @@ from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_reco
 from lb.state_files.directory import SwapError
 from lb.status.command_results import SEE_STATUS, CommandOutcome
 from lb.status.outcome import SETTLE_TIMEOUT, Outcomes
-from lb.system.listening import listening
 
 log = logging.getLogger("lb")
 

@@ -18,13 +18,13 @@ import trio
 from msgspec import Struct
 
 from gossip.agent.agent import Agent
+from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.peers.drain_replication import peer_balancers, peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
-from lb.system.listening import listening
 from lb.system.offload import offload
 
 log = logging.getLogger("lb")

@@ -7,6 +7,7 @@ from contextlib import suppress
 import trio
 
 from gossip.agent.agent import Agent
+from gossip.agent.listening import listening
 from gossip.drain.protocol import DRAINED
 from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
@@ -18,7 +19,6 @@ from lb.queries.leaves import Leave
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.queries.release_history import ReleaseHistory
 from lb.queries.release_monitor import monitor_releases
-from lb.system.listening import listening
 
 MIN_POLL_TIME = 0.5
 """Seconds that a poll may take even if a query is due earlier."""

@@ -18,6 +18,7 @@ import trio
 from gossip.agent.diagnosis.explain import duration
 from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, failed_deploys
 from gossip.agent.diagnosis.hold_history import hold_rows
+from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
@@ -131,9 +132,7 @@ class Doctor:
             if not waiting:
                 done.set()
 
-        observers = self._driver.observers
-        observers.append(listen)
-        try:
+        with listening(self._driver.observers, listen):
             for name in names:
                 if not self._start_path_check(name, extra_wait):
                     waiting.discard(name)
@@ -141,8 +140,6 @@ class Doctor:
             with trio.move_on_after(timeout + ROUND_GRACE_PERIOD):
                 if waiting:
                     await done.wait()
-        finally:
-            observers.remove(listen)
         return found
 
     def _start_path_check(self, name: str, extra_wait: float) -> bool:
