@@ -6,8 +6,10 @@ import gc
 import os
 import signal
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import count
 from math import ceil, inf
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -41,6 +43,8 @@ WORKERS_PER_CORE = 3
 """Most tests wait for other processes, so `-n auto` starts more workers than there are cores."""
 MAX_WORKERS = 12
 """Each worker collects all tests. More workers would also only wait for the longest file."""
+FILES_PER_WAITING_FILE = 2
+"""This many files that compute start for each file that waits, so that the waiting files still end first."""
 CPU_QUOTA = Path("/sys/fs/cgroup/cpu.max")
 
 UNWIND_TIME = 20
@@ -139,7 +143,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.system)
         if item.get_closest_marker("soak") and not wants_soak:
             item.add_marker(pytest.mark.skip(reason="long: run by `make soak`"))
-    _put_longest_first(items)
+    _order_files(items)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -153,20 +157,30 @@ def _needs(item: pytest.Item) -> set[str]:
     return named | {need for need in ("serf", "haproxy", "docker") if item.get_closest_marker(need)}
 
 
-def _put_longest_first(items: list[pytest.Item]) -> None:
-    """Run the slowest files first, so that no worker process is left with a slow file at the end.
+def _order_files(items: list[pytest.Item]) -> None:
+    """Order the files so that the cores stay busy, and no worker is left with a slow file at the end.
 
-    Files are ranked by their longest timeout, then by whether they use HAProxy or Serf, then by their number
-    of tests. With `--no-loadscope-reorder`, the workers take the files in this order.
+    Files with a long timeout come first. Files that wait for HAProxy or Serf then alternate with files that
+    compute. Each kind starts with the file that has the most tests. With `--no-loadscope-reorder`, the
+    workers take the files in this order.
     """
-    weights: dict[Path, tuple[float, bool, int]] = {}
+    timeouts: dict[Path, float] = {}
+    waiting_files: set[Path] = set()
+    test_counts: Counter[Path] = Counter()
     for item in items:
-        if not item.get_closest_marker("skip"):
-            limit = item.get_closest_marker("early") or item.get_closest_marker("timeout")
-            waits = any(map(item.get_closest_marker, ("serf", "haproxy")))
-            longest, did_wait, count = weights.get(item.path, (-inf, False, 0))
-            weights[item.path] = max(longest, limit.args[0] if limit else 0), did_wait or waits, count + 1
-    items.sort(key=lambda item: weights.get(item.path, (0, False, 0)), reverse=True)
+        if item.get_closest_marker("skip"):
+            continue
+        test_counts[item.path] += 1
+        if limit := item.get_closest_marker("early") or item.get_closest_marker("timeout"):
+            timeouts[item.path] = max(timeouts.get(item.path, 0), limit.args[0])
+        if any(map(item.get_closest_marker, ("serf", "haproxy"))):
+            waiting_files.add(item.path)
+    waiting_positions, computing_positions = count(step=FILES_PER_WAITING_FILE), count()
+    positions = {
+        path: next(waiting_positions if path in waiting_files else computing_positions)
+        for path, _ in test_counts.most_common()
+    }
+    items.sort(key=lambda item: (-timeouts.get(item.path, 0), positions.get(item.path, inf), item.path))
 
 
 @pytest.fixture

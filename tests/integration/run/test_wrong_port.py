@@ -7,6 +7,8 @@ import pytest
 from tests.integration.run.harness import PORT, TIMEOUT
 from tests.support.agents import OURS
 
+pytestmark = pytest.mark.early(20)  # each test waits several seconds for the warning
+
 
 def error_of(parent, command):
     done = subprocess.run(
