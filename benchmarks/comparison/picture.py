@@ -13,6 +13,7 @@ from benchmarks.comparison.results import Results, Row
 
 SHOWN = (
     *("join_swap", "leave_swap", "vanish_swap", "event_1", "event_10", "event_loss"),
+    *("return_5", "return_20"),
     *("rest_cpu", "busy_cpu", "busy_bytes", "resident", "start", "crowd"),
 )
 WIDTH, MARGIN, TOP, ROW = 820, 16, 30, 19
