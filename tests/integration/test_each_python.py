@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.agents import agents, free_block
 from tests.support.paths import ROOT
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 LOCK = ROOT / "images" / "requirements.lock"
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
@@ -67,7 +67,7 @@ def test_an_agent_starts_and_joins_and_leaves(programs: Path, tmp_path: Path) ->
         second = started.start(ours, "second", f"-join={first.host}")
         eventually(lambda: first.statuses() == {"first": "alive", "second": "alive"}, 20, "both members")
         assert second.run("leave").returncode == 0
-        assert second.wait(20) == 0
+        assert second.wait(TIMEOUT) == 0
         eventually(lambda: first.statuses()["second"] == "left", 20, "the leave")
 
 
@@ -87,6 +87,6 @@ def test_a_balancer_passes_its_check_and_runs(programs: Path, tmp_path: Path) ->
         running = 'msg="haproxy supervised"'
         eventually(lambda: running in log.read_text() or balancer.poll() is not None, 60, "the balancer")
         balancer.terminate()
-        assert balancer.wait(30) == 0, log.read_text()
+        assert balancer.wait(TIMEOUT) == 0, log.read_text()
     finally:
         balancer.kill()

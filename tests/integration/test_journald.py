@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.agents import OURS, free_block
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 
 def started(command, stderr, *, is_journal):
@@ -31,7 +31,7 @@ def test_startup_failure_has_error_priority(module, words, is_journal, start, tm
     program = f"import sys; from {module} import main; sys.exit(main())"
     with (tmp_path / "log").open("w+") as log:
         with started([sys.executable, "-c", program, *words], log, is_journal=is_journal) as process:
-            assert process.wait(30) == 2
+            assert process.wait(TIMEOUT) == 2
         log.seek(0)
         assert log.read().startswith(start)
 
@@ -44,7 +44,7 @@ def test_each_line_of_an_agent_has_its_priority(tmp_path):
             eventually(lambda: "agent running" in path.read_text(), 20, "the agent to run")
         finally:
             process.terminate()
-        process.wait(30)
+        process.wait(TIMEOUT)
     lines = path.read_text().splitlines()
     priorities = {"debug": "7", "info": "6", "warn": "4", "error": "3"}
     found = [re.match(r"<(\d)>ts=\S+ level=(\w+) ", line) for line in lines]

@@ -5,11 +5,11 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from tests.integration.agent.harness import PATIENCE
+from tests.support.waiting import TIMEOUT
 
 
 async def read_all(stream: trio.SocketStream) -> bytes:
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         return b"".join([chunk async for chunk in stream])
 
 

@@ -14,9 +14,8 @@ from gossip.agent.service import Agent, run
 from gossip.wire.address import Address
 from gossip.wire.codec import encode
 from gossip.wire.messages import Dead
-from tests.support import profile, waiting
-
-PATIENCE = waiting.TIMEOUT
+from tests.support import profile
+from tests.support.waiting import TIMEOUT, eventually_async
 
 
 @asynccontextmanager
@@ -36,7 +35,7 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
         )
         if detects_failures:
             profile.detect_failures(agent)
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             await agent.ready.wait()
         try:
             yield agent
@@ -56,7 +55,7 @@ def statuses(agent: Agent) -> dict[str, str]:
 
 async def eventually(condition: Callable[[], bool], what: str) -> None:
     """Wait until `condition` holds."""
-    await waiting.eventually_async(condition, what=what)
+    await eventually_async(condition, what=what)
 
 
 async def join(agent: Agent, *others: Agent) -> None:
@@ -85,7 +84,7 @@ class IpcClient:
 
     async def receive(self) -> object:
         """Return the next object; `EOFError` when the agent has closed."""
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             while True:
                 try:
                     return self.unpacker.unpack()

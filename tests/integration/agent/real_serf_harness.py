@@ -5,12 +5,12 @@ from functools import partial
 
 import trio
 
-from tests.integration.agent.harness import PATIENCE
+from tests.support.waiting import TIMEOUT
 
 
 async def serf(rpc, command, *words):
     """Run a sub-command of the real client; return exit code and output."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         done = await trio.run_process(
             ["serf", command, f"-rpc-addr={rpc}", *words],
             capture_stdout=True,
@@ -37,7 +37,7 @@ async def serf_agent(name, host, *options):
             partial(trio.run_process, command, capture_stdout=True, capture_stderr=True, check=False)
         )
         try:
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 while (await serf(rpc, "info"))[0]:  # noqa: ASYNC110 - it has no other way to tell us
                     await trio.sleep(0.05)
             yield process, rpc

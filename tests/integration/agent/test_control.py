@@ -24,7 +24,8 @@ from gossip.agent.ipc.listener import open_unix_listener
 from gossip.agent.service import run
 from gossip.errors import ConfigError, StartError
 from tests.integration.agent.control_harness import exchange, read_all
-from tests.integration.agent.harness import PATIENCE, eventually, running
+from tests.integration.agent.harness import eventually, running
+from tests.support.waiting import TIMEOUT
 
 
 async def echo(request: Request) -> Response:
@@ -83,7 +84,7 @@ async def test_requests_on_one_connection_are_handled_in_order(tmp_path):
 async def test_expect_100_continue_is_supported(tmp_path):
     async with serving(tmp_path / "c") as path, await trio.open_unix_socket(path) as stream:
         await stream.send_all(post(b"hello", extra="Expect: 100-continue\r\n")[:-5])
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             assert (await stream.receive_some()).startswith(b"HTTP/1.1 100")
         await stream.send_all(b"hello")
         await stream.send_eof()
@@ -188,7 +189,7 @@ async def test_client_may_be_idle_between_requests(tmp_path, monkeypatch, caplog
         for word in (b"first", b"second"):
             await trio.sleep(0.2)
             await stream.send_all(post(word))
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 answer = b""
                 while word not in answer:
                     answer += await stream.receive_some()
@@ -227,14 +228,14 @@ async def test_number_of_clients_is_limited(tmp_path):
         for stream in streams[:-1]:
             await stream.send_all(b"POST /v1/echo HT")
         await streams[-1].send_all(post(b"last"))
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             assert b"200 OK" in await streams[-1].receive_some()
         await streams[-1].send_all(b"POST /v1/echo HT")
         await trio.testing.wait_all_tasks_blocked(0.05)
         one_more = await trio.open_unix_socket(path)
         assert await read_all(one_more) == b""
         await streams[0].aclose()
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             while not await can_request(path):  # noqa: ASYNC110 - the server notices when it does
                 await trio.sleep(0.01)
         for stream in (*streams, one_more):

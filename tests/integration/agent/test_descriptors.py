@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gossip.ipc.client import Client
 from tests.support.agents import free_block
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 DESCRIPTORS = 32
 
@@ -55,10 +55,10 @@ def test_descriptor_exhaustion_is_logged_and_the_agent_recovers(tmp_path):
         eventually(lambda: responds(f"{host}:7373"), 20, "the agent to answer again")
         assert log.read_text().count("too many open files") <= 2  # for commands and for streams
         process.send_signal(signal.SIGTERM)
-        assert process.wait(20) == 0
+        assert process.wait(TIMEOUT) == 0
     finally:
         process.kill()
-        process.wait(10)
+        process.wait(TIMEOUT)
 
 
 def cpu_seconds(pid):

@@ -33,8 +33,8 @@ from gossip.wire.messages import (
     Ping,
     PushPull,
 )
-from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
-from tests.support.waiting import Retry
+from tests.integration.agent.harness import eventually, join, running, statuses, where
+from tests.support.waiting import TIMEOUT, Retry
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
@@ -317,7 +317,7 @@ async def test_node_can_distinguish_a_refused_stream_from_a_slow_agent(monkeypat
             slow.listen()
             places = [Address(*slow.getsockname()), Address("127.1.10.54", 1)]
             for seq, to in enumerate(places, 1):
-                a.driver._carry_out(OpenStreamPing(to, "x", seq, b"", trio.current_time() + PATIENCE))
+                a.driver._carry_out(OpenStreamPing(to, "x", seq, b"", trio.current_time() + TIMEOUT))
             monkeypatch.setattr(outbound_streams, "MAX_OUTGOING_STREAMS", 0)
             a.driver._carry_out(OpenStreamPing(places[1], "x", 3, b"", trio.current_time() + 1))
             await eventually(lambda: len(told) >= 3, "an outcome of each ping")

@@ -25,6 +25,7 @@ from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.real_serf_harness import serf, serf_agent
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
+from tests.support.waiting import TIMEOUT
 
 SHOW = 'cat > "{0}.$$" && env | grep ^SERF_ | sort >> "{0}.$$" && mv "{0}.$$" "{0}.$(date +%s%N)"'
 """A script that leaves one file for each run: its input, then Serf's variables."""
@@ -152,7 +153,7 @@ async def test_a_script_that_never_ends_is_stopped_with_its_children(tmp_path, m
 
 async def test_a_child_in_the_background_does_not_hold_up_its_script(tmp_path):
     pid = tmp_path / "pid"
-    with trio.fail_after(20):
+    with trio.fail_after(TIMEOUT):
         assert (await run_script(f"sleep 1000 & echo $! > {pid}", {}, b"", 19))[0] == 0
     os.kill(int(pid.read_text()), signal.SIGKILL)
 

@@ -13,8 +13,9 @@ from gossip.agent.node.transport import connect, open_transport
 from gossip.wire.codec import decode, encode
 from gossip.wire.messages import Ack, Ping
 from gossip.wire.packet import unseal
-from tests.integration.agent.harness import PATIENCE, eventually, running, statuses, where
+from tests.integration.agent.harness import eventually, running, statuses, where
 from tests.support.paths import ROOT
+from tests.support.waiting import TIMEOUT
 
 VECTORS = ROOT / "tests" / "vectors"
 MIB = 1 << 20
@@ -68,7 +69,7 @@ class Prober:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.transport.receive, handle)
             nursery.start_soon(ping)
-            with trio.move_on_after(PATIENCE):
+            with trio.move_on_after(TIMEOUT):
                 await answered.wait()
             nursery.cancel_scope.cancel()
         return answered.is_set()
@@ -148,7 +149,7 @@ async def test_mutated_streams_leave_the_agent_responsive_with_bounded_memory(pr
                         pass
 
         for data in mutations(samples, rng, count):
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 await attack(data)
         assert await prober.answers(victim)
         assert resident_bytes() - before < 64 * MIB

@@ -10,7 +10,8 @@ import trio
 
 from gossip.agent.service import Agent
 from tests.integration.agent.control_harness import exchange
-from tests.integration.agent.harness import PATIENCE, ipc, running
+from tests.integration.agent.harness import ipc, running
+from tests.support.waiting import TIMEOUT
 
 COMMANDS: list[tuple[str, dict[str, object] | None]] = [
     ("handshake", {"Version": 1}),
@@ -103,7 +104,7 @@ async def hostile_clients(
     settings = {"record": True, "record_dir": str(folder), "control": str(control)}
     async with running("a", "127.1.60.1", **settings) as agent:
         for _ in range(conversations):
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 await converse(rng, agent, control)
         async with ipc(agent) as client:
             assert await client.ask("stats", 2) == ""

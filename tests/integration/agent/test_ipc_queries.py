@@ -8,9 +8,10 @@ import trio
 from gossip.agent.ipc import connection
 from gossip.agent.ipc.connection import NO_SUCH_QUERY
 from gossip.serf.queries import QueryRequest
-from tests.integration.agent.harness import PATIENCE, ipc, join, running
+from tests.integration.agent.harness import ipc, join, running
 from tests.integration.agent.keys_harness import OLD
 from tests.support.isolation import free_block
+from tests.support.waiting import TIMEOUT
 
 HOST = f"{free_block()}.1"
 
@@ -29,7 +30,7 @@ async def test_response_of_a_client_reaches_the_member_that_asked():
     async with running("a", HOST) as a, ipc(a) as client, trio.open_nursery() as nursery:
         assert await client.ask("stream", 2, {"Type": "query:load"}) == ""
         nursery.start_soon(respond)
-        assert await a.query("load", b"now", timeout=PATIENCE) == {"a": b"0.5"}
+        assert await a.query("load", b"now", timeout=TIMEOUT) == {"a": b"0.5"}
 
 
 async def test_only_the_oldest_query_is_forgotten_above_the_limit(monkeypatch):
@@ -38,7 +39,7 @@ async def test_only_the_oldest_query_is_forgotten_above_the_limit(monkeypatch):
         assert await client.ask("stream", 2, {"Type": "query"}) == ""
         ids = []
         for _ in range(3):
-            a.queries.ask(QueryRequest(name="load", timeout=PATIENCE), lambda _effect: None)
+            a.queries.ask(QueryRequest(name="load", timeout=TIMEOUT), lambda _effect: None)
             ids.append((await receive_query(client))["ID"])
         errors = [await client.ask("respond", 3, {"ID": number, "Payload": b""}) for number in ids]
     assert errors == [NO_SUCH_QUERY, "", ""]

@@ -20,6 +20,7 @@ from gossip.agent.ipc.connection import AUTH_TIMEOUT, MAX_SUBSCRIPTIONS
 from gossip.agent.ipc.server import MAX_CONNECTIONS
 from gossip.agent.ipc.subscriptions import QUEUED_RECORDS
 from tests.integration.agent.harness import declare_failed, eventually, ipc, join, running, statuses, where
+from tests.support.waiting import TIMEOUT
 
 log = logging.getLogger("gossip.agent")
 
@@ -103,7 +104,7 @@ async def test_leave_stops_the_agent_even_if_the_response_is_not_read(monkeypatc
     async with running("a", "127.1.21.42") as a, ipc(a) as client:
         monkeypatch.setattr(ipc_connection.IpcConnection, "_write", never)
         await client.send("leave", 2)
-        with trio.fail_after(20):
+        with trio.fail_after(TIMEOUT):
             await a.wait_stopped()
         assert a.driver.leave_finished.is_set()
 
@@ -112,7 +113,7 @@ async def test_leave_stops_the_agent_even_if_the_client_disconnects():
     async with running("a", "127.1.21.43") as a:
         async with ipc(a) as client:
             await client.send("leave", 2)
-        with trio.fail_after(20):
+        with trio.fail_after(TIMEOUT):
             await a.wait_stopped()
 
 

@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from tests.integration.agent.harness import (
-    PATIENCE,
     IpcClient,
     eventually,
     ipc,
@@ -17,6 +16,7 @@ from tests.integration.agent.harness import (
     where,
 )
 from tests.support.paths import ROOT
+from tests.support.waiting import TIMEOUT
 
 VECTORS = ROOT / "tests" / "vectors"
 RECORDED = json.loads((VECTORS / "rpc.json").read_text())
@@ -117,7 +117,7 @@ async def test_recorded_sessions_get_equivalent_responses():
         await eventually(lambda: len(statuses(e1)) == 2, "two members")
         await eventually(lambda: e1.driver.node.coordinate("e2") is not None, "an answer to a ping")
         replay = Replay(e1, e2)
-        with trio.fail_after(3 * PATIENCE):
+        with trio.fail_after(3 * TIMEOUT):
             for vector in RECORDED:
                 expected, got = await replay.hold(vector)
                 compare(vector["name"], expected, got)

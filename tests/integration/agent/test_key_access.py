@@ -15,7 +15,7 @@ from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from tests.integration.agent.keys_harness import NEW, OLD
 from tests.support.agents import OURS
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 NOBODY = 65534
 
@@ -79,7 +79,7 @@ def test_key_change_is_hidden_from_the_log_and_event_handlers(cluster, tmp_path)
     agent.run("query", "-timeout=100ms", "last")
     eventually(lambda: seen.exists() and "=last" in seen.read_text(), 20, "the handler")
     agent.signal(signal.SIGTERM)
-    agent.wait(20)
+    agent.wait(TIMEOUT)
     assert "_serf_" not in seen.read_text()
     assert not [key for key in (OLD, NEW, "1234567890123456") if key in agent.log.read_text()]
 

@@ -6,11 +6,11 @@ import signal
 import pytest
 import trio
 
-from tests.integration.agent.harness import PATIENCE, declare_failed, join, running
+from tests.integration.agent.harness import declare_failed, join, running
 from tests.integration.agent.keys_harness import NEW, OLD, change
 from tests.support import forked
 from tests.support.agents import OURS
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 
 async def test_every_step_of_a_rotation_names_a_failed_member():
@@ -18,7 +18,7 @@ async def test_every_step_of_a_rotation_names_a_failed_member():
 
         async def keys(*words):
             command = [*OURS, "keys", f"--rpc-addr={a.rpc_address}", *words]
-            done = await trio.to_thread.run_sync(forked.run, command, PATIENCE)
+            done = await trio.to_thread.run_sync(forked.run, command, TIMEOUT)
             assert done.returncode == 0
             return done.stderr
 
@@ -46,7 +46,7 @@ def test_a_key_that_is_already_in_use_needs_no_restart(cluster, tmp_path):
     agent.signal(signal.SIGHUP)
     eventually(lambda: "configuration reloaded" in agent.log.read_text(), 20, "a reload")
     agent.signal(signal.SIGTERM)
-    agent.wait(20)
+    agent.wait(TIMEOUT)
     assert "restart to apply" not in agent.log.read_text()
 
 

@@ -16,7 +16,7 @@ from gossip.agent.log import writer as log_writer
 from gossip.agent.log.writer import MAX_QUEUED_BYTES, LineWriter
 from gossip.ipc.client import Client
 from tests.support.agents import free_block
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 F_SETPIPE_SZ = 1031
 SMALL_PIPE = 4096
@@ -156,7 +156,7 @@ def stalled():
         yield process, host, reading
     finally:
         process.kill()
-        process.wait(10)
+        process.wait(TIMEOUT)
         os.close(reading)
 
 
@@ -187,7 +187,7 @@ def test_agent_with_an_unread_log_responds_and_leaves(stalled):
         for _ in range(10):
             assert client.stats()["log"]["dropped_lines"] == "0"
     process.send_signal(signal.SIGTERM)
-    assert process.wait(20) == 0
+    assert process.wait(TIMEOUT) == 0
 
 
 def test_agent_with_an_unread_log_keeps_the_lines_that_fit(stalled):
@@ -198,6 +198,6 @@ def test_agent_with_an_unread_log_keeps_the_lines_that_fit(stalled):
     data = b""
     while chunk := os.read(reading, 65536):
         data += chunk
-    assert process.wait(20) == 0
+    assert process.wait(TIMEOUT) == 0
     assert len(re.findall(rb"peer violated the protocol", data)) == 100
     assert b"leaving gracefully" in data

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from gossip.agent.node.host_loop import HostLoop, Served, own_loop
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 
 
 @pytest.fixture
@@ -39,7 +39,7 @@ def run(program):
     async def main():
         loop = own_loop.get()
         assert loop is not None
-        with trio.fail_after(10):
+        with trio.fail_after(TIMEOUT):
             async with trio.open_nursery() as nursery:
                 result = await program(loop, nursery)
                 nursery.cancel_scope.cancel()

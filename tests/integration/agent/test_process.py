@@ -10,8 +10,8 @@ import sys
 import pytest
 
 from gossip.agent.tasks.signals import surviving_early_reloads
+from tests.support.waiting import TIMEOUT
 
-PATIENCE = 30
 HOST = "127.1.50.{}"
 
 
@@ -37,10 +37,10 @@ def start():
         )
         started.append(process)
         os.close(writing)
-        ready, _, _ = select.select([reading], [], [], PATIENCE)
+        ready, _, _ = select.select([reading], [], [], TIMEOUT)
         said = os.read(reading, 10) if ready else b""
         os.close(reading)
-        assert said == b"\n", process.communicate(timeout=PATIENCE)
+        assert said == b"\n", process.communicate(timeout=TIMEOUT)
         return process
 
     yield start_agent
@@ -53,7 +53,7 @@ def start():
 def test_a_signal_leaves_gracefully_and_exits_with_zero(start, number):
     process = start(HOST.format(1))
     process.send_signal(number)
-    output, _ = process.communicate(timeout=PATIENCE)
+    output, _ = process.communicate(timeout=TIMEOUT)
     assert process.returncode == 0
     assert "leaving gracefully" in output
     assert "Traceback" not in output
@@ -70,12 +70,12 @@ def test_supervisor_is_notified_of_startup_and_shutdown(start, tmp_path):
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(path)
-        supervisor.settimeout(PATIENCE)
+        supervisor.settimeout(TIMEOUT)
         process = start(HOST.format(3), env={"NOTIFY_SOCKET": path})
         assert supervisor.recv(100) == b"READY=1"
         process.send_signal(signal.SIGTERM)
         assert supervisor.recv(100) == b"STOPPING=1"
-        process.communicate(timeout=PATIENCE)
+        process.communicate(timeout=TIMEOUT)
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ def test_supervisor_is_notified_of_startup_and_shutdown(start, tmp_path):
 )
 def test_startup_error_is_one_line_and_an_exit_code(flags, code, text):
     done = subprocess.run(
-        command(HOST.format(4), *flags), capture_output=True, text=True, timeout=PATIENCE, check=False
+        command(HOST.format(4), *flags), capture_output=True, text=True, timeout=TIMEOUT, check=False
     )
     assert done.returncode == code
     assert text in done.stderr
@@ -103,7 +103,7 @@ def test_a_port_in_use_is_one_line_and_exit_code_one():
             command(HOST.format(5), f"--bind={bind}"),
             capture_output=True,
             text=True,
-            timeout=PATIENCE,
+            timeout=TIMEOUT,
             check=False,
         )
     expected = f"cannot bind udp {bind}: address already in use (another agent? try --bind)"
@@ -146,7 +146,7 @@ def test_agent_without_clients_or_handlers_does_not_import_their_modules():
 def test_signal_configured_not_to_leave_stops_with_exit_code_one(start, number, flag):
     process = start(HOST.format(9), flag)
     process.send_signal(number)
-    output, _ = process.communicate(timeout=PATIENCE)
+    output, _ = process.communicate(timeout=TIMEOUT)
     assert process.returncode == 1
     assert "stopping without leaving" in output
     assert "leaving gracefully" not in output
@@ -155,7 +155,7 @@ def test_signal_configured_not_to_leave_stops_with_exit_code_one(start, number, 
 def test_setting_for_one_signal_does_not_affect_the_other(start):
     process = start(HOST.format(9), "--no-leave-on-terminate")
     process.send_signal(signal.SIGINT)
-    output, _ = process.communicate(timeout=PATIENCE)
+    output, _ = process.communicate(timeout=TIMEOUT)
     assert process.returncode == 0
     assert "leaving gracefully" in output
 
@@ -172,5 +172,5 @@ def test_reloading_an_invalid_serf_file_is_harmless(start, tmp_path):
     process.send_signal(signal.SIGHUP)
     assert any("configuration reloaded" in line and "changed=tags" in line for line in process.stdout)
     process.send_signal(signal.SIGTERM)
-    process.communicate(timeout=PATIENCE)
+    process.communicate(timeout=TIMEOUT)
     assert process.returncode == 0

@@ -23,7 +23,8 @@ from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.settings.duration import Seconds
 from tests.integration.agent.control_harness import exchange
-from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
+from tests.integration.agent.harness import eventually, join, running, statuses, where
+from tests.support.waiting import TIMEOUT
 
 POST = f"POST {DUMP_PATH} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n".encode()
 
@@ -179,7 +180,7 @@ async def test_an_agent_that_ends_with_a_bug_leaves_a_recording_that_shows_it(tm
     settings = AgentConfig(
         node_name="a", bind="127.133.2.8:0", rpc_addr="", record=True, record_dir=str(tmp_path)
     )
-    with pytest.raises(ExceptionGroup) as caught, trio.fail_after(PATIENCE):
+    with pytest.raises(ExceptionGroup) as caught, trio.fail_after(TIMEOUT):
         await run(settings, panels=[trigger], handle_signals=False)
     assert caught.group_contains(BugError)
     (path,) = tmp_path.glob("*.recording")

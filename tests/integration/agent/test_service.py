@@ -22,7 +22,8 @@ from gossip.errors import ConfigError, StartError
 from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import QueryRequest
-from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
+from tests.integration.agent.harness import eventually, join, running, statuses, where
+from tests.support.waiting import TIMEOUT
 
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 
@@ -35,7 +36,7 @@ def config(name, host, **settings):
 
 async def exit_code_of(settings, **options):
     """Run an agent to its end and return its exit code."""
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         return await run(settings, handle_signals=False, **options)
 
 
@@ -83,7 +84,7 @@ async def test_seed_without_a_port_uses_the_bind_port_and_logs_a_hint(caplog):
 
 async def test_a_ready_agent_knows_the_cluster_of_its_seed(monkeypatch):
     """Otherwise a script that restarts agents one at a time would continue too early."""
-    monkeypatch.setattr("gossip.agent.tasks.startup_join.FIRST_JOIN", PATIENCE)
+    monkeypatch.setattr("gossip.agent.tasks.startup_join.FIRST_JOIN", TIMEOUT)
     async with (
         running("a", "127.1.30.60") as a,
         running("b", "127.1.30.61", retry_join=(str(where(a)),)) as b,
@@ -273,7 +274,7 @@ async def test_first_agent_in_a_shared_seed_list_never_gives_up(caplog):
 async def test_an_agent_that_leaves_stops_retrying():
     async with running("a", "127.1.30.14", retry_join=("127.1.30.6:1",)) as a:
         a.request_leave()
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             await a.wait_stopped()
 
 
@@ -426,7 +427,7 @@ async def signalled(*numbers, reload=None, task=None, **settings):
         if task is not None:
             await task(agent)
 
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         return await run(config("a", "127.1.30.21", **settings), reload=reload, panels=(send,))
 
 
@@ -441,12 +442,12 @@ async def hold_and_signal(agent, *numbers):
 
 
 async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
-    monkeypatch.setattr(signals, "SIGNAL_REPEAT", PATIENCE)
+    monkeypatch.setattr(signals, "SIGNAL_REPEAT", TIMEOUT)
 
     async def send(agent):
         (await hold_and_signal(agent, signal.SIGTERM, signal.SIGTERM, signal.SIGINT)).set()
 
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_LEFT
     assert "member left" in messages(caplog)
 
@@ -457,7 +458,7 @@ async def test_a_signal_after_more_than_a_second_exits_at_once(caplog, monkeypat
     async def send(agent):
         await hold_and_signal(agent, signal.SIGTERM, signal.SIGINT)
 
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         assert await run(config("a", "127.1.30.22"), panels=(send,)) == EXIT_FAILED
     assert "member left" not in messages(caplog)
     assert "second signal: exiting without leaving" in messages(caplog)
@@ -468,7 +469,7 @@ async def test_one_signal_ends_an_agent_that_has_left_already():
         await agent.leave()
         os.kill(os.getpid(), signal.SIGTERM)
 
-    with trio.fail_after(PATIENCE):
+    with trio.fail_after(TIMEOUT):
         assert await run(config("a", "127.1.30.22"), panels=(leave_and_send,)) == EXIT_LEFT
 
 
@@ -505,7 +506,7 @@ async def test_reload_can_add_the_first_event_handlers(tmp_path):
         await eventually(lambda: agent.config.event_handlers == handlers, "the handlers")
         agent.driver.apply(lambda node, now: node.user_event("x", b"", coalesce=False, now=now))
         await eventually(ran.exists, "the script to run")
-        answers = await agent.queries.collect(QueryRequest(name="load", payload=b"", timeout=PATIENCE), 1)
+        answers = await agent.queries.collect(QueryRequest(name="load", payload=b"", timeout=TIMEOUT), 1)
         assert [answer.payload for answer in answers] == [b"1\n"]
         agent.stop()
 
@@ -551,7 +552,7 @@ async def test_hung_disk_during_a_reload_blocks_neither_the_agent_nor_its_shutdo
 
     def reload():
         hangs.set()
-        ends.wait(PATIENCE)
+        ends.wait(TIMEOUT)
         raise ConfigError("late")
 
     async def terminate(agent):
@@ -570,7 +571,7 @@ def signals_after(logged, signals):
     """Send this process each of `signals` once the expected text is logged. An earlier SIGHUP is ignored."""
 
     def send():
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         for words, number in signals.items():
             while words not in logged() and time.monotonic() < deadline:
                 time.sleep(0.02)

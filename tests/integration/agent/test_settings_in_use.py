@@ -7,8 +7,9 @@ import trio
 
 from gossip.errors import LocalProtocolError
 from gossip.wire.messages import PROTOCOL_VERSIONS
-from tests.integration.agent.harness import PATIENCE, eventually, running, statuses, where
+from tests.integration.agent.harness import eventually, running, statuses, where
 from tests.integration.agent.real_serf_harness import serf, serf_agent
+from tests.support.waiting import TIMEOUT
 
 
 async def test_event_and_query_size_limits_reach_the_core():
@@ -35,7 +36,7 @@ async def test_a_real_serf_shows_the_protocol_version_that_we_chose():
     ):
         await eventually(lambda: len(statuses(ours)) == 2, "two members")
         versions = {}
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             while "ours" not in versions:
                 _, out = await serf(rpc, "members", "-detailed", "-format=json")
                 versions = {row["name"]: row["protocol"]["version"] for row in json.loads(out)["members"]}

@@ -19,8 +19,9 @@ from gossip.wire.keyring import Keyring
 from gossip.wire.messages import Ack, ErrorMessage, MemberState, NodeState, Ping, PushPull
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.stream import StreamReader
-from tests.integration.agent.harness import PATIENCE, eventually, join, running, statuses, where
+from tests.integration.agent.harness import eventually, join, running, statuses, where
 from tests.support.paths import ROOT
+from tests.support.waiting import TIMEOUT
 
 VECTORS = ROOT / "tests" / "vectors"
 PLAIN = Envelope(compress=False, keyring=None)
@@ -29,7 +30,7 @@ PLAIN = Envelope(compress=False, keyring=None)
 async def exchange(agent, data, *, eof=True, keyring=None):
     """Send `data` over a new stream and return the reply, or None."""
     reader = StreamReader(encryption=keyring)
-    with trio.fail_after(PATIENCE), suppress(trio.BrokenResourceError):
+    with trio.fail_after(TIMEOUT), suppress(trio.BrokenResourceError):
         async with await connect(where(agent)) as stream:
             await stream.send_all(data)
             if eof:
@@ -137,7 +138,7 @@ async def test_oversized_state_is_not_sent_and_does_not_crash(monkeypatch, caplo
 @pytest.mark.usefixtures("short_stream_timeout")
 async def test_stream_has_an_overall_deadline():
     async with running("a", "127.1.11.12") as a, await connect(where(a)) as stream:
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             assert await stream.receive_some(1) == b""
 
 
@@ -151,7 +152,7 @@ async def connected(stack, agent, source=None):
 
 async def is_open(stream):
     """Return whether the agent still answers a ping on `stream`, which must be unused."""
-    with trio.fail_after(PATIENCE), suppress(trio.BrokenResourceError):
+    with trio.fail_after(TIMEOUT), suppress(trio.BrokenResourceError):
         await stream.send_all(encode(Ping(7, "a")))
         return bool(await stream.receive_some(1))
     return False

@@ -9,6 +9,7 @@ import trio
 from gossip.agent.node import transport as transport_module
 from gossip.agent.node.transport import RECEIVE_BATCH, RECEIVE_SECONDS, StartError, connect, open_transport
 from gossip.wire.address import Address
+from tests.support.waiting import TIMEOUT
 
 
 @pytest.fixture
@@ -28,7 +29,7 @@ async def receive_one(transport):
             got.append((data, source))
             nursery.cancel_scope.cancel()
 
-        with trio.fail_after(10):
+        with trio.fail_after(TIMEOUT):
             await transport.receive(handle)
     return got[0]
 
@@ -75,7 +76,7 @@ async def batches(transport, count, handle=lambda: None):
 
     trio.lowlevel.add_instrument(steps)
     try:
-        with trio.fail_after(10):
+        with trio.fail_after(TIMEOUT):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(transport.receive, handle_one)
                 while steps.handled < count:

@@ -39,6 +39,7 @@ from gossip.ipc.overview_bodies import (
     TimelineEvent,
 )
 from tests.support.agents import OURS, SERF, Agents
+from tests.support.waiting import TIMEOUT
 
 NOW = 1_800_000_000_000
 TEXT = st.text(max_size=30)
@@ -151,7 +152,7 @@ def screen_of(*command: str, until: str, keys: bytes = b"q") -> str:
         if select.select([ours], [], [], 1.0)[0]:
             shown += os.read(ours, 65536)
     os.write(ours, keys)
-    assert process.wait(20) == 0
+    assert process.wait(TIMEOUT) == 0
     os.close(ours)
     return shown.decode()
 

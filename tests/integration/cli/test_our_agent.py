@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import forked
 from tests.support.agents import OURS, SERF, agents
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 KEY_CHANGES = ("install", "use", "remove")
 
@@ -32,7 +32,7 @@ def test_gossip_agent_responds_to_every_command(cluster):
     assert agent.run("join", f"{agent.host}9").returncode == 1
     assert agent.run("members", "-status=(").returncode == 1
     assert agent.run("leave").stdout == "Graceful leave complete\n"
-    assert agent.wait(20) == 0
+    assert agent.wait(TIMEOUT) == 0
 
 
 @pytest.mark.serf

@@ -14,18 +14,16 @@ import pytest
 
 from tests.support import forked
 from tests.support.agents import OURS, SERF, agents
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.serf
-
-PATIENCE = 30.0
 
 
 def start_pair(cluster):
     """Start two members of one cluster."""
     first = cluster.start(SERF, "a1", "-tag=role=web")
     second = cluster.start(SERF, "longer-name", "-tag=role=db", f"-join={first.host}")
-    eventually(lambda: len(first.members()) == 2, PATIENCE, "two members")
+    eventually(lambda: len(first.members()) == 2, what="two members")
     return first, second
 
 
@@ -111,7 +109,7 @@ def test_tags_of_a_serf_agent_are_changed(own_pair):
     first, second = own_pair
     ours = first.run("tags", "-set", "a=b=c", "-set=e=", "-delete=role", client=OURS)
     assert (ours.returncode, ours.stdout, ours.stderr) == (0, "Successfully updated agent tags\n", "")
-    eventually(lambda: second.members()["a1"].tags == {"a": "b=c", "e": ""}, PATIENCE, "the tags to spread")
+    eventually(lambda: second.members()["a1"].tags == {"a": "b=c", "e": ""}, what="the tags to spread")
     assert first.run("tags", "-set", "a=b", client=SERF).stdout == ours.stdout
 
 
@@ -119,12 +117,12 @@ def test_tags_of_a_serf_agent_are_changed(own_pair):
 def test_force_leave_of_a_failed_member_is_silent_and_works(own_pair):
     first, second = own_pair
     second.process.kill()
-    eventually(lambda: first.statuses()["longer-name"] == "failed", PATIENCE, "the failure to be noticed")
+    eventually(lambda: first.statuses()["longer-name"] == "failed", what="the failure to be noticed")
     ours = first.run("force-leave", "longer-name", client=OURS)
     assert (ours.returncode, ours.stdout, ours.stderr) == (0, "", "")
-    eventually(lambda: first.statuses()["longer-name"] == "left", PATIENCE, "the member to have left")
+    eventually(lambda: first.statuses()["longer-name"] == "left", what="the member to have left")
     assert first.run("force-leave", "-prune", "longer-name", client=OURS).returncode == 0
-    eventually(lambda: set(first.statuses()) == {"a1"}, PATIENCE, "the member to be erased")
+    eventually(lambda: set(first.statuses()) == {"a1"}, what="the member to be erased")
     ours, serfs = both(first, "force-leave", "nobody")
     assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout) == (0, "")
 
@@ -133,8 +131,8 @@ def test_leave_lets_a_serf_agent_go(own_pair):
     first, second = own_pair
     ours = second.run("leave", client=OURS)
     assert (ours.returncode, ours.stdout, ours.stderr) == (0, "Graceful leave complete\n", "")
-    assert second.wait(PATIENCE) == 0
-    eventually(lambda: first.statuses()["longer-name"] == "left", PATIENCE, "the leave to arrive")
+    assert second.wait(TIMEOUT) == 0
+    eventually(lambda: first.statuses()["longer-name"] == "left", what="the leave to arrive")
 
 
 def test_an_agent_with_a_token_is_served_with_it_and_refuses_without(cluster, tmp_path):
@@ -152,14 +150,14 @@ def test_an_agent_with_a_token_is_served_with_it_and_refuses_without(cluster, tm
 
     def ask(*words):
         command = [*OURS, "members", f"-rpc-addr={host}:7373", *words]
-        return forked.run(command, PATIENCE)
+        return forked.run(command, TIMEOUT)
 
     with (
         (tmp_path / "d1.log").open("wb") as log,
         subprocess.Popen(command, stdout=log, stderr=log) as process,
     ):
         try:
-            eventually(lambda: ask("-rpc-auth=sekrit").returncode == 0, PATIENCE, "the agent to answer")
+            eventually(lambda: ask("-rpc-auth=sekrit").returncode == 0, what="the agent to answer")
             assert ask("-rpc-auth=sekrit").stdout.startswith("d1  ")
             assert ask().stderr == "Error retrieving members: Authentication required\n"
             wrong = f"Error connecting to Serf agent at {host}:7373: Invalid authentication token\n"
@@ -178,7 +176,7 @@ def monitoring(agent, client, log):
         yield process
     finally:
         process.kill()
-        process.wait(PATIENCE)
+        process.wait(TIMEOUT)
 
 
 def events(text):
@@ -198,21 +196,21 @@ def test_a_monitor_prints_lines_and_events_as_serf_does(own_pair, tmp_path):
     with monitoring(first, OURS, ours) as process, monitoring(first, SERF, serfs):
         for log in (ours, serfs):
             eventually(
-                lambda log=log: "agent: Serf agent starting" in log.read_text(), PATIENCE, "the first lines"
+                lambda log=log: "agent: Serf agent starting" in log.read_text(), what="the first lines"
             )
-        eventually(lambda: first.run("info", client=SERF).returncode == 0, PATIENCE, "both to be subscribed")
+        eventually(lambda: first.run("info", client=SERF).returncode == 0, what="both to be subscribed")
         subprocess.run(
             ["serf", "event", f"-rpc-addr={first.rpc}", "-coalesce=false", "deploy", 'pay"load\t'],
             check=True,
             timeout=30,
         )
         assert second.run("tags", "-set=role=x", client=SERF).returncode == 0
-        eventually(lambda: len(events(ours.read_text())) >= 2, PATIENCE, "both events")
-        eventually(lambda: same_events(ours.read_text(), serfs.read_text()), PATIENCE, "the same events")
+        eventually(lambda: len(events(ours.read_text())) >= 2, what="both events")
+        eventually(lambda: same_events(ours.read_text(), serfs.read_text()), what="the same events")
         for line in ours.read_text().splitlines()[:3]:
             assert line in serfs.read_text()
         process.send_signal(signal.SIGINT)
-        assert process.wait(PATIENCE) == 0
+        assert process.wait(TIMEOUT) == 0
 
 
 def test_monitor_rejects_an_unknown_level_with_serfs_message(pair):
@@ -225,7 +223,7 @@ def test_monitor_reports_that_the_agent_has_exited(own_pair, tmp_path):
     first, _ = own_pair
     log = tmp_path / "ours"
     with monitoring(first, OURS, log) as process:
-        eventually(lambda: bool(log.read_text()), PATIENCE, "the first lines")
+        eventually(lambda: bool(log.read_text()), what="the first lines")
         first.process.kill()
-        assert process.wait(PATIENCE) == 1
+        assert process.wait(TIMEOUT) == 1
     assert re.search(r"Error monitoring: (agent at|lost the agent at) \S+", log.read_text().splitlines()[-1])

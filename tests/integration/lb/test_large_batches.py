@@ -15,7 +15,7 @@ from lb.policy.server_set import SettleConfig
 from lb.system.offload import MAX_INLINE_SERVERS
 from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 
 MEMBERS = 10 * EVENTS_PER_CHUNK
 PORTS = MAX_INLINE_SERVERS // MEMBERS + 1
@@ -53,7 +53,7 @@ async def test_large_batch_gives_one_plan_and_later_events_are_not_lost(monkeypa
         controller.observe([joined(number) for number in range(MEMBERS)], trio.current_time())
         assert len(controller._backlog) == limit
         nursery.start_soon(controller.run, agent)
-        with trio.fail_after(20):
+        with trio.fail_after(TIMEOUT):
             while controller._evaluation is None:
                 await trio.lowlevel.checkpoint()
         controller.observe([joined(MEMBERS)], trio.current_time())

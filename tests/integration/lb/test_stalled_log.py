@@ -13,7 +13,7 @@ import pytest
 
 from gossip.ipc.client import Client
 from tests.support.agents import free_block
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 F_SETPIPE_SZ = 1031
 
@@ -52,8 +52,8 @@ def test_balancer_with_a_blocked_log_responds_and_leaves(tmp_path: Path) -> None
         for _ in range(5):
             assert answers(f"{host}:7373")
         process.send_signal(signal.SIGTERM)
-        assert process.wait(40) == 0
+        assert process.wait(TIMEOUT) == 0
     finally:
         process.kill()
-        process.wait(10)
+        process.wait(TIMEOUT)
         os.close(reading)

@@ -121,7 +121,7 @@ def test_nginx_follows_the_cluster(tmp_path, cluster, monkeypatch):
             eventually(lambda: one.host not in upstreams.read_text(), 40, "the first server to go")
             eventually(lambda: answers(page) == {two.host}, 20, "the other one to serve alone")
             follower.send_signal(signal.SIGTERM)
-            assert follower.wait(20) == 0
+            assert follower.wait(TIMEOUT) == 0
             assert answers(page) == {two.host}  # nginx keeps running after the example exits
 
 

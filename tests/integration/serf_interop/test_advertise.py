@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.agents import OURS, SERF
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("netns", "ipv6")]
 
@@ -68,5 +68,5 @@ def test_iface_flag_selects_the_same_address_as_serf(net, network, expected):
 def test_bind_address_on_a_different_interface_is_rejected_as_in_serf(net):
     for number, program in enumerate((OURS, SERF)):
         agent = net.start(f"n{number}", "-bind=127.0.0.1", "-iface=eth0", program=program, waits=False)
-        assert agent.wait(20) == 1
+        assert agent.wait(TIMEOUT) == 1
         assert "127.0.0.1" in agent.log.read_text()

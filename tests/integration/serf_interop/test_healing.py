@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from tests.support.agents import OURS
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 SEEDS = ("seed-1", "seed-2")
 OPTIONS = ("--profile=local", "--retry-interval=1s", *(f"--retry-join={seed}.cluster" for seed in SEEDS))
@@ -26,7 +26,7 @@ def test_members_follow_seeds_that_restart_at_new_addresses(cluster, tmp_path):
     def start(name, host=""):
         if name in running:
             running[name].signal(signal.SIGKILL)
-            running[name].wait(10)
+            running[name].wait(TIMEOUT)
         log_name = f"{name}-{len(cluster.all)}"
         running[name] = cluster.start(program, name, *OPTIONS, host=host, log_name=log_name)
 

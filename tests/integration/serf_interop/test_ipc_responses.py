@@ -12,6 +12,7 @@ import pytest
 
 from gossip.ipc.protocol import RESPONSE_BODIES
 from tests.support.agents import OURS, SERF, Agent, agents
+from tests.support.waiting import TIMEOUT
 
 SHORT = 10_000_000
 """A short query timeout, in nanoseconds."""
@@ -87,4 +88,4 @@ def test_leave_is_answered_and_ends_the_connection(cluster) -> None:
     for program in (OURS, SERF):
         agent = cluster.start(program, "c1")
         assert responses_to(agent, "leave", None) == [{"Error": "", "Seq": 1}, {"Error": "", "Seq": 2}]
-        assert agent.wait(20) == 0
+        assert agent.wait(TIMEOUT) == 0

@@ -48,7 +48,7 @@ def test_cluster_migrates_from_serf_to_our_agent_and_back(net):
     for program in (OURS, SERF):
         for name, former in list(site.items()):
             former.signal(signal.SIGTERM)
-            former.wait(30)
+            former.wait(TIMEOUT)
             site[name] = start(net, name, program, after=former)
             expected[name] = ("alive", f"{former.host}:7946", NAMES[program])
             for agent in site.values():

@@ -11,7 +11,7 @@ from random import Random
 import pytest
 
 from tests.support.agents import OURS, SERF, Agent, Agents, agents
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = [pytest.mark.serf, pytest.mark.timeout(300)]
 
@@ -89,7 +89,7 @@ def run_scenario(cluster: Agents, rng: Random) -> None:
     eventually(lambda: all_report(watchers, "ours-3", "failed"), DETECTION, "ours to be failed everywhere")
 
     ours_2.signal(signal.SIGTERM)
-    assert ours_2.wait(20) == 0
+    assert ours_2.wait(TIMEOUT) == 0
     watchers = [ours_1, serf_1, serf_2]
     eventually(lambda: all_report(watchers, "ours-2", "left"), GOSSIP, "ours to have left everywhere")
 

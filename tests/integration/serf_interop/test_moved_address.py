@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.agents import OURS, SERF
 from tests.support.netns import NamespacedAgent, Namespaces, run
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = [
     pytest.mark.system,
@@ -62,7 +62,7 @@ def test_our_peers_find_an_agent_at_its_new_address(net, away):
     assert set(mover.statuses().values()) == {"alive"}
     assert mover.process.poll() is None
     mover.signal(signal.SIGTERM)
-    assert mover.wait(20) == 0
+    assert mover.wait(TIMEOUT) == 0
     eventually(lambda: shown(others[0], "mover")[1] == "left", STEP_TIMEOUT, "its leave from the new address")
 
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.support.agents import OURS, SERF, agents
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.serf
 
@@ -104,7 +104,7 @@ def test_newer_agent_loses_a_name_conflict_in_a_mixed_cluster(start, tmp_path):
         others._block, others.all = members["o1"].host.rpartition(".")[0], [None] * 10
         second = others.start(OURS, "s1", f"-retry-join={members['o1'].host}")
         others.all = [second]
-        assert second.wait(30) == 1
+        assert second.wait(TIMEOUT) == 1
         assert "name conflict lost" in second.log.read_text()
     assert members["o2"].members()["s1"].address == f"{members['s1'].host}:7946"
     assert members["o1"].statuses()["s1"] == "alive"

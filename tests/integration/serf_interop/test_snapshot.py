@@ -55,7 +55,7 @@ def test_killed_agent_rejoins_from_a_snapshot_of_either_implementation(first, se
 
         eventually(is_written, TIMEOUT, "members and clocks in the file")
         agent.signal(signal.SIGKILL)
-        agent.wait(10)
+        agent.wait(TIMEOUT)
         kept = read_snapshot(snapshot.read_bytes(), rejoin=False)
         agent = restart_as(cluster, second, agent, snapshot)
         eventually(
@@ -86,14 +86,14 @@ def test_agent_that_left_rejoins_only_with_the_rejoin_flag(first, second, tmp_pa
             "it in the file",
         )
         assert agent.run("leave").returncode == 0
-        agent.wait(20)
+        agent.wait(TIMEOUT)
         assert b"\nleave\n" in snapshot.read_bytes()
         agent = restart_as(cluster, second, agent, snapshot)
         assert set(agent.statuses()) == {"moving"}
         text = agent.log.read_text(errors="replace")
         assert not [said for said in ("rejoining the cluster", "Attempting re-join") if said in text]
         agent.signal(signal.SIGKILL)
-        agent.wait(10)
+        agent.wait(TIMEOUT)
         agent = restart_as(cluster, second, agent, snapshot, "-rejoin")
         eventually(lambda: other.statuses().get("moving") == "alive", TIMEOUT, "it to be back")
 
@@ -107,7 +107,7 @@ def test_serf_does_not_contact_a_member_that_our_snapshot_marks_as_failed(tmp_pa
         other.signal(signal.SIGKILL)
         eventually(lambda: b"# failed: other" in snapshot.read_bytes(), TIMEOUT, "the failure in the file")
         agent.signal(signal.SIGKILL)
-        agent.wait(10)
+        agent.wait(TIMEOUT)
         agent = restart_as(cluster, SERF, agent, snapshot)
         text = agent.log.read_text(errors="replace")
         assert "Unrecognized" not in text

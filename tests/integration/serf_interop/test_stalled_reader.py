@@ -13,7 +13,7 @@ import pytest
 
 from gossip.ipc.client import Client
 from tests.support.agents import SERF, agents
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 F_SETPIPE_SZ = 1031
 STALL = 60.0
@@ -53,12 +53,12 @@ def test_agent_stays_alive_to_serf_while_its_log_is_blocked_for_a_minute(tmp_pat
             with Client(f"{host}:7373") as client:
                 dropped = int(client.stats()["log"]["dropped_lines"])
                 client.leave()
-            assert process.wait(20) == 0
+            assert process.wait(TIMEOUT) == 0
             reader.join(20)
             assert (dropped > 0) == any(b"log lines dropped" in line for line in lines)
         finally:
             process.kill()
-            process.wait(10)
+            process.wait(TIMEOUT)
             os.close(reading)
 
 

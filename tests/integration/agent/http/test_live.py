@@ -6,8 +6,9 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import trio
 
 from gossip.agent.http import sse
-from tests.integration.agent.harness import PATIENCE, eventually, join, running
+from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.http.web import ask
+from tests.support.waiting import TIMEOUT
 
 HTTP = {"http": "127.0.0.1:0"}
 
@@ -22,7 +23,7 @@ async def reading(agent):
 
         async def until(holds):
             nonlocal received
-            with trio.fail_after(PATIENCE):
+            with trio.fail_after(TIMEOUT):
                 while True:
                     for event in received.split(b"\n\n")[:-1]:
                         data = event.partition(b"data: ")[2]

@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from gossip.agent.service import Agent
-from tests.integration.agent.harness import PATIENCE
+from tests.support.waiting import TIMEOUT
 
 
 async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -> tuple[int, str, bytes]:
@@ -21,7 +21,7 @@ async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -
     async with await trio.open_tcp_stream(host, int(port)) as stream:
         await stream.send_all("\r\n".join((*lines, "", "")).encode("latin-1"))
         answer = b""
-        with trio.fail_after(PATIENCE):
+        with trio.fail_after(TIMEOUT):
             while chunk := await stream.receive_some():
                 answer += chunk
     head, _, body = answer.partition(b"\r\n\r\n")

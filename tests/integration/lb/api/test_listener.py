@@ -4,11 +4,12 @@ import pytest
 import trio
 
 from lb.api.server import serve
+from tests.support.waiting import TIMEOUT
 
 
 @pytest.mark.trio
 async def test_unusable_socket_path_disables_only_the_commands(tmp_path, caplog):
-    with trio.fail_after(20):
+    with trio.fail_after(TIMEOUT):
         await serve(tmp_path / ("x" * 108), {})
         (tmp_path / "file").touch()
         await serve(tmp_path / "file", {})

@@ -27,7 +27,7 @@ from lb.demo.web import serve_until_signal
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from tests.integration.lb.demo.demo_harness import assert_no_process_is_left, demo, folder
 from tests.support.real_haproxy import HOST, Gate, GatedServer, free_port, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 
 __all__ = ["folder"]
 
@@ -127,7 +127,7 @@ def test_server_process_exits_on_sigterm() -> None:
         try:
             trio.run(wait_until_serving, port)
             process.send_signal(signal.SIGTERM)
-            assert process.wait(20) == 0
+            assert process.wait(TIMEOUT) == 0
         finally:
             process.kill()
 
