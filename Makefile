@@ -41,7 +41,7 @@ check: $(VENV)/ready  ## style, types and layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
-	nice $(BIN)/mypy
+	$(BIN)/mypy
 	$(BIN)/python tests/tools/check_sizes.py
 
 run-unit-tests: $(VENV)/ready
