@@ -115,7 +115,8 @@ async def test_cached_peers_are_seeds_that_never_stop_the_agent(site, monkeypatc
 async def test_status_reports_a_balancer_that_restarts_frozen_with_other_servers(site, monkeypatch) -> None:
     for name in ("daemon.control_plane.GRACE", "peers.drift_monitor.SPLAY"):
         monkeypatch.setattr(f"lb.{name}", 0.0)
-    for name in ("SEND_DELAY", "RECHECK_INTERVAL"):
+    # If lb-2 joins after both have sent their first digest, only a resend reveals the difference.
+    for name in ("SEND_DELAY", "RECHECK_INTERVAL", "RESEND_INTERVAL"):
         monkeypatch.setattr(f"lb.peers.drift_digests.{name}", 0.1)
     other = second_site(site)
     for path in (other.config, other.directory / GOOD_NAME):
