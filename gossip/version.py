@@ -6,6 +6,7 @@ after the release's source archive, and after every earlier commit.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ def __getattr__(name: str) -> str:
     return build()
 
 
+@cache  # in a checkout, each call would run git twice
 def build() -> str:
     """Return the version of this build.
 

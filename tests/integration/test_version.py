@@ -9,7 +9,10 @@ import pytest
 from packaging.version import Version
 
 from gossip.version import RELEASE, VERSION_FILE, build, commit_of, version_of
+from tests.support.isolation import free_block
 from tests.support.paths import ROOT
+from tests.support.urls import urlopen
+from tests.support.waiting import TIMEOUT, accepts_connections, eventually
 
 pytestmark = pytest.mark.needs("git", "dpkg")
 
@@ -70,6 +73,22 @@ def test_machine_without_git_reports_the_commit_without_a_build_number(repositor
 
 def test_source_archive_reports_the_release(tmp_path):
     assert version_of(tmp_path / ".git") == RELEASE
+
+
+def test_metrics_name_the_running_version_after_an_upgrade_has_replaced_the_files(cluster, tmp_path):
+    package = tmp_path / "gossip"
+    package.mkdir()
+    for entry in (ROOT / "gossip").iterdir():
+        if entry.name != "__pycache__":
+            (package / entry.name).symlink_to(entry)
+    (package / VERSION_FILE).write_text("1.0.0")
+    host = f"{free_block()}.1"
+    program = ("env", f"PYTHONPATH={tmp_path}", sys.executable, "-P", "-m", "gossip")
+    cluster.start(program, "web-1", f"--http={host}:7380", host=host)
+    eventually(lambda: accepts_connections(host, 7380))
+    (package / VERSION_FILE).write_text("2.0.0")
+    with urlopen(f"http://{host}:7380/metrics", TIMEOUT) as response:
+        assert 'gossip_build_info{version="1.0.0"} 1' in response.read().decode().splitlines()
 
 
 @pytest.mark.system

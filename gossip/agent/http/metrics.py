@@ -70,6 +70,7 @@ class Metrics:
     def __init__(self, agent: Agent) -> None:
         self.collectors: list[Callable[[], Awaitable[Iterable[Family]]]] = []
         self._agent = agent
+        self._version = build()  # read at the start, because an upgrade replaces the files of a running agent
         self._seen: Counter[type] = Counter()
         self._suspicions = {"failed": 0, "refuted": 0}
         self._suspected_for = {"failed": 0.0, "refuted": 0.0}
@@ -161,7 +162,7 @@ class Metrics:
         yield single("gossip_log_lines_dropped_total", "counter", text, dropped_lines())
 
     def _process(self) -> Iterator[Family]:
-        yield Family("gossip_build_info", "gauge", "The running version.", {build(): 1}, "version")
+        yield Family("gossip_build_info", "gauge", "The running version.", {self._version: 1}, "version")
         is_rejected = self._agent.reloader is not None and bool(self._agent.reloader.rejection)
         text = "1 from a rejected reload of the settings until a reload succeeds."
         yield single("gossip_reload_rejected", "gauge", text, int(is_rejected))
