@@ -14,7 +14,7 @@ BY_FILE := --dist loadfile --no-loadscope-reorder
 TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 
 .PHONY: help demo quick test test-system fmt check coverage haproxy-versions peers system-peers page-peers lock clean
-.PHONY: run-unit-tests run-tests run-system-tests run-site-tests build-images
+.PHONY: run-unit-tests run-short-tests run-tests run-system-tests run-site-tests build-images
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
@@ -27,7 +27,7 @@ quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
 	@$(TOGETHER) check run-unit-tests
 
 test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; needs only the distribution's packages
-	@$(TOGETHER) check run-tests
+	@$(TOGETHER) check run-short-tests run-tests
 
 test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd, released versions, newer HAProxy; needs Docker and micromamba
 	@$(TOGETHER) --output-sync coverage haproxy-versions build-images $(SUPPORTED_PACKAGES) run-system-tests
@@ -48,10 +48,19 @@ run-unit-tests: $(VENV)/ready
 	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 -m 'not (system or soak or haproxy or serf)' tests/unit
 
 # These have no test of this level, and take seconds to import.
-ONLY_SYSTEM := tests/e2e/containers tests/e2e/dashboard tests/e2e/https tests/fuzz tests/project/deploy/test_manifests.py
+ONLY_SYSTEM := tests/e2e/containers tests/e2e/dashboard tests/e2e/https tests/e2e/lb tests/fuzz tests/project/deploy/test_manifests.py
+
+# Each xdist worker collects every test of its run, which takes longer than running a typical unit test.
+# So the unit tests run in one process without xdist, except for the slow simulations.
+SIMULATIONS := tests/unit/sim tests/unit/lb/sim
+SHORT_TESTS := $(filter-out tests/unit/lb $(SIMULATIONS),$(wildcard tests/unit/* tests/unit/lb/*))
+TEST_OPTIONS := --isolate -m 'not (system or soak)'
+
+run-short-tests: $(VENV)/compiled peers
+	$(PYTEST) $(TEST_OPTIONS) tests/unit $(SIMULATIONS:%=--ignore %)
 
 run-tests: $(VENV)/compiled peers
-	$(PYTEST) $(BY_FILE) -n auto --isolate -m 'not (system or soak)' $(ONLY_SYSTEM:%=--ignore %)
+	$(PYTEST) $(TEST_OPTIONS) $(BY_FILE) -n auto $(ONLY_SYSTEM:%=--ignore %) $(SHORT_TESTS:%=--ignore %)
 
 # Without this step, each worker would compile the same modules, which takes longer than importing them.
 $(VENV)/compiled: $(VENV)/ready

@@ -9,8 +9,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from itertools import count
-from math import ceil, inf
+from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -43,8 +42,6 @@ WORKERS_PER_CORE = 3
 """Most tests wait for other processes, so `-n auto` starts more workers than there are cores."""
 MAX_WORKERS = 12
 """Each worker collects all tests. More workers would also only wait for the longest file."""
-FILES_PER_WAITING_FILE = 2
-"""This many files that compute start for each file that waits, so that the waiting files still end first."""
 CPU_QUOTA = Path("/sys/fs/cgroup/cpu.max")
 
 UNWIND_TIME = 20
@@ -160,12 +157,11 @@ def _needs(item: pytest.Item) -> set[str]:
 def _order_files(items: list[pytest.Item]) -> None:
     """Order the files so that the cores stay busy, and no worker is left with a slow file at the end.
 
-    Files with a long timeout come first. Files that wait for HAProxy or Serf then alternate with files that
-    compute. Each kind starts with the file that has the most tests. With `--no-loadscope-reorder`, the
+    Files with a long timeout come first. Unit tests come last, because they never leave a core idle by
+    waiting. Each kind starts with the file that has the most tests. With `--no-loadscope-reorder`, the
     workers take the files in this order.
     """
     timeouts: dict[Path, float] = {}
-    waiting_files: set[Path] = set()
     test_counts: Counter[Path] = Counter()
     for item in items:
         if item.get_closest_marker("skip"):
@@ -173,14 +169,12 @@ def _order_files(items: list[pytest.Item]) -> None:
         test_counts[item.path] += 1
         if limit := item.get_closest_marker("early") or item.get_closest_marker("timeout"):
             timeouts[item.path] = max(timeouts.get(item.path, 0), limit.args[0])
-        if any(map(item.get_closest_marker, ("serf", "haproxy"))):
-            waiting_files.add(item.path)
-    waiting_positions, computing_positions = count(step=FILES_PER_WAITING_FILE), count()
-    positions = {
-        path: next(waiting_positions if path in waiting_files else computing_positions)
-        for path, _ in test_counts.most_common()
-    }
-    items.sort(key=lambda item: (-timeouts.get(item.path, 0), positions.get(item.path, inf), item.path))
+
+    def rank(item: pytest.Item) -> tuple[float, bool, int, Path]:
+        is_unit_test = item.nodeid.startswith("tests/unit/")
+        return -timeouts.get(item.path, 0), is_unit_test, -test_counts[item.path], item.path
+
+    items.sort(key=rank)
 
 
 @pytest.fixture
