@@ -41,7 +41,7 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "test"))
 WORKERS_PER_CORE = 3
 """Most tests wait for other processes, so `-n auto` starts more workers than there are cores."""
 MAX_WORKERS = 12
-"""Each worker collects all tests. More workers would also only wait for the longest file."""
+"""Each worker collects all tests of the run. More workers would also only wait for the longest file."""
 CPU_QUOTA = Path("/sys/fs/cgroup/cpu.max")
 
 UNWIND_TIME = 20
