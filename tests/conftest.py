@@ -19,8 +19,11 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import abilities, profile
 from tests.support.isolation import enter_private_network, keep_one_system_ca
+from tests.support.virtual_time import clock_that_waits_for_threads
 
 if TYPE_CHECKING:
+    from trio.testing import MockClock
+
     from tests.support.agents import Agents
     from tests.support.netns import Namespaces
     from tests.support.site import Site
@@ -175,6 +178,12 @@ def _order_files(items: list[pytest.Item]) -> None:
         return -timeouts.get(item.path, 0), is_unit_test, -test_counts[item.path], item.path
 
     items.sort(key=rank)
+
+
+@pytest.fixture
+def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
+    """Replace pytest-trio's fixture of this name with a clock that also waits for threads."""
+    return clock_that_waits_for_threads(monkeypatch)
 
 
 @pytest.fixture

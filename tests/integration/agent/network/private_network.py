@@ -120,7 +120,7 @@ class FakeDns:
         return [(0, type, 0, host.decode(), (address, port)) for address in found]
 
     async def run_without_thread(self, function, *arguments, **_options):
-        """Replace `trio.to_thread.run_sync`, because virtual time does not wait for a thread."""
+        """Replace `trio.to_thread.run_sync`, so that a lookup can take virtual time."""
         name = arguments[0].decode() if arguments and isinstance(arguments[0], bytes) else ""
         self.lookups[name] += 1
         await trio.sleep(self.delays.get(name, 0))

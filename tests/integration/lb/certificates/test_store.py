@@ -243,14 +243,8 @@ def test_files_above_a_limit_do_not_displace_the_certificates_in_use(source, mon
 
 @pytest.fixture
 def virtual_time(autojump_clock, monkeypatch):
-    """Let the wall clock follow Trio's clock. Threads run inline, because virtual time passes during them."""
-
-    async def run_inline(function, *arguments):
-        await trio.lowlevel.checkpoint()
-        return function(*arguments)
-
+    """Let the wall clock follow Trio's clock."""
     start = time.time()
-    monkeypatch.setattr(trio.to_thread, "run_sync", run_inline)
     monkeypatch.setattr(time, "time", lambda: start + autojump_clock.current_time())
     return autojump_clock  # pytest-trio uses the clock that is among a test's arguments
 

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
-import pytest
 import trio
 
 from gossip.serf.members import MemberStatus
@@ -144,18 +143,11 @@ def rendered(site: Site, *ports: int) -> bytes:
 @asynccontextmanager
 async def watching(files: HttpsFiles, on_change: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
     """Follow `files` on virtual time. The block begins once the files have been read."""
-
-    async def run_inline(function, *arguments):  # virtual time would pass while a thread runs
-        await trio.lowlevel.checkpoint()
-        return function(*arguments)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(trio.to_thread, "run_sync", run_inline)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(files.watch, on_change)
-            await settle()
-            yield
-            nursery.cancel_scope.cancel()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(files.watch, on_change)
+        await settle()
+        yield
+        nursery.cancel_scope.cancel()
 
 
 async def settle() -> None:
