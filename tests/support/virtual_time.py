@@ -1,7 +1,7 @@
-"""Virtual time that stands still while a worker thread runs.
+"""A virtual clock that does not advance while a task waits for a worker thread.
 
-Trio's own `autojump_clock` takes a task that waits for a thread as idle. So a timeout races the thread, and
-wins on a busy machine.
+pytest-trio's `autojump_clock` counts such a task as idle, and jumps to the next deadline. So a timeout can
+expire before the thread has finished.
 """
 
 from math import inf
