@@ -1,16 +1,22 @@
-"""The certificate copies, their index and the crt-list of a release still open."""
+"""A release's certificate copies, their index, its crt-list and its ACME files still open."""
 
+import json
 import shutil
 import time
 from pathlib import Path
 
+import msgspec
 import pytest
 from cryptography import x509
 
+from lb.certificates.automatic.storage import Storage
 from lb.haproxy.render.https import HttpsSettings
 from lb.site.https_files import HttpsFiles
+from tests.compat.test_released import differences
 
 FILES = Path(__file__).with_name("files")
+AUTHORITY = "https://10.0.0.200:14000/dir"
+ISSUED, PENDING = "www.example.com", "new.example.com"
 
 
 @pytest.mark.parametrize("has_source", [True, False])
@@ -30,3 +36,33 @@ def test_copy_of_2a400aa_stays_in_use_and_is_reported(tmp_path, monkeypatch, has
     assert has_source or certificate.source == "/srv/certificates/shop.pem"
     (served,) = files.served_by((directory / "haproxy.cfg").read_bytes()).certificates
     assert (served.names, served.not_after) == (certificate.names, leaf.not_valid_after_utc.timestamp())
+
+
+@pytest.fixture
+def storage(tmp_path):
+    """Provide a copy of the ACME files of a4489ae."""
+    return Storage(shutil.copytree(FILES / "lb-a4489ae", tmp_path / "lb"), AUTHORITY)
+
+
+def stored(name):
+    """Return the content of one of the ACME files of a4489ae, as plain values."""
+    (path,) = (FILES / "lb-a4489ae/.lb.acme").rglob(f"{name}.json")
+    return json.loads(path.read_bytes())["content"]
+
+
+def test_acme_account_keeps_its_key(storage):
+    assert storage.account_key() == stored("account")["key"]
+
+
+@pytest.mark.parametrize(("host", "part"), [(ISSUED, "certificate"), (PENDING, "order")])
+def test_acme_record_is_read_whole(storage, host, part):
+    record = json.loads(msgspec.json.encode(storage.load(storage.path_of(host))))
+    assert record[part]
+    assert dict(differences(stored(host), record, host)) == {}
+
+
+def test_issued_certificate_is_offered_with_its_key(storage):
+    (offered,) = storage.certificate_files([ISSUED, PENDING]).values()
+    certificate = stored(ISSUED)["certificate"]
+    assert certificate["chain"].encode() in offered
+    assert certificate["key"].encode() in offered

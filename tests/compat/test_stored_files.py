@@ -40,7 +40,7 @@ from lb.policy.view import ServerName
 
 FILES = Path(__file__).parent / "files"
 SITES = sorted(FILES.glob("lb-*"))
-"""The directories that contain a haproxy.cfg. The file in `marked-81c6da5` is user-managed."""
+"""The directories that contain a haproxy.cfg. The files in `marked-*` are user-managed."""
 
 SERVERS = {f"web-{number}": f"10.0.0.{number}" for number in (1, 3, 4)}
 
@@ -86,7 +86,9 @@ def test_a_tags_file_has_its_tags(version, more):
     assert config.tags == {"empty": "", "note": 'two words, "ünïcode"', "role": "web"} | more
 
 
-@pytest.mark.parametrize(("version", "clocks"), [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1))])
+@pytest.mark.parametrize(
+    ("version", "clocks"), [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1)), ("a4489ae", (6, 0, 1))]
+)
 def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):
     saved = read_snapshot((FILES / f"snapshot-{version}").read_bytes(), rejoin=False).saved
     assert {peer.name for peer in saved.peers} == {"lb-1", *SERVERS}
@@ -140,7 +142,7 @@ def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
     assert site.read_good() == whole
 
 
-@of("marked-81c6da5")
+@of("marked-81c6da5", "marked-a4489ae")
 def test_managed_block_is_recognized_and_its_servers_are_restored(site):
     inherited = restore_servers(site, PlanConfig())
     assert inherited.origin is FileOrigin.SHARED
@@ -191,7 +193,9 @@ def test_lines_preserved_by_take_over_are_kept(site):
     "2a400aa",
     "db27e75",
     "6cbb2d8",
+    "a4489ae",
     "marked-81c6da5",
+    "marked-a4489ae",
 )
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
@@ -215,6 +219,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     "2a400aa",
     "db27e75",
     "6cbb2d8",
+    "a4489ae",
     "marked-81c6da5",
 )
 def test_haproxy_started_by_the_previous_run_is_found(site):
@@ -229,14 +234,26 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
     assert record.find() == me
 
 
-@of("2c220ef", "931629c", "cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "marked-81c6da5")
+@of(
+    "2c220ef",
+    "931629c",
+    "cc6e4a4",
+    "81c6da5",
+    "432d58f",
+    "2a400aa",
+    "db27e75",
+    "6cbb2d8",
+    "a4489ae",
+    "marked-81c6da5",
+    "marked-a4489ae",
+)
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
     assert list(read_peer_cache(path)) == json.loads(path.read_bytes())
     assert len(read_peer_cache(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
@@ -249,7 +266,7 @@ def test_a_freeze_still_applies(site):
     assert read_freeze(site).reason in ("a person froze it", "an operator froze it")
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -259,7 +276,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
 def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -273,7 +290,8 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize(
-    "version", ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8"]
+    "version",
+    ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae"],
 )
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
