@@ -19,11 +19,11 @@ from msgspec.structs import replace
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, os_reason
 from gossip.safe_read import read_bounded
-from lb.certificates.acme import account_paths, acme_thumbprint, find_account_thumbprints
 from lb.certificates.copies import Copies
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
 from lb.certificates.selection import Certificate, CertificateSet
 from lb.certificates.store import Automatic, CertificateStore
+from lb.certificates.thumbprints import account_paths, acme_thumbprint, find_account_thumbprints
 from lb.haproxy.render.https import Https, HttpsSettings
 from lb.system.file_watch import WatchedFiles, stamps_of
 

@@ -17,7 +17,7 @@ import pytest
 import trio
 
 from gossip.errors import ConfigError
-from lb.certificates.acme import acme_thumbprint
+from lb.certificates.thumbprints import acme_thumbprint
 from lb.cli import run as gossip_lb
 from lb.haproxy.config.pages import MAX_PAGE_BYTES
 from tests.integration.lb.run_harness import Balanced, balancing

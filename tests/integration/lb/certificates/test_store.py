@@ -13,9 +13,9 @@ import trio
 
 from lb.certificates import copies, layouts
 from lb.certificates import store as store_module
-from lb.certificates.acme import acme_thumbprint
 from lb.certificates.selection import CertificateSet
 from lb.certificates.store import PROBLEM_DELAY, RESCAN_INTERVAL, CertificateStore
+from lb.certificates.thumbprints import acme_thumbprint
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.config import LbConfig
 from lb.site import https_files

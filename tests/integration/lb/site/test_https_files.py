@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.certificates.acme import acme_thumbprint
+from lb.certificates.thumbprints import acme_thumbprint
 from lb.haproxy.render.https import HttpsSettings
 from lb.site.https_files import (
     CERTIFICATES_NAME,

@@ -9,7 +9,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from gossip.errors import ConfigError
-from lb.certificates.acme import acme_thumbprint, find_account_thumbprints
+from lb.certificates.thumbprints import acme_thumbprint, find_account_thumbprints
 from tests.support.certificates import issue
 
 KEY = ec.derive_private_key(379, ec.SECP256R1())
