@@ -1,1 +1,4 @@
-"""Finds or orders TLS certificates, and prepares them for HAProxy."""
+"""Finds or orders TLS certificates, and prepares them for HAProxy.
+
+`service` owns the certificates. Other packages pass it `settings`, and read the value in `published`.
+"""

@@ -16,9 +16,10 @@ import msgspec
 from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
+from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.certificates.pairing import pair_up
 from lb.certificates.pem import KeyPair
-from lb.certificates.selection import Certificate
+from lb.certificates.published import Certificate, Origin
 
 MAX_UNUSED_FILES = 1000
 """How many replaced combined files are kept, because a recent configuration may still name them."""
@@ -32,7 +33,7 @@ class Copies:
     def __init__(self, directory: Path) -> None:
         self.directory = directory.absolute()
 
-    def describe(self, pair: KeyPair, source: str = "") -> Certificate:
+    def describe(self, pair: KeyPair, source: str = "", origin: Origin = Origin.OPERATOR) -> Certificate:
         """Return the certificate of `pair`, with the path that its combined file has or will have."""
         return Certificate(
             path=self.directory / f"{hashlib.sha256(pair.pem).hexdigest()[:32]}.pem",
@@ -41,6 +42,7 @@ class Copies:
             not_after=pair.not_after,
             key_type=pair.key_type,
             trust=pair.trust,
+            origin=origin,
             source=source,
         )
 
@@ -60,15 +62,18 @@ class Copies:
         is_intact = name == f"{hashlib.sha256(content).hexdigest()[:32]}.pem"
         return pair_up({path: content}).pairs.get(path) if is_intact else None
 
-    def load_index(self) -> Iterator[tuple[str, KeyPair]]:
-        """Yield the source and the content of each file in the index. Skip whatever is damaged."""
+    def load_index(self) -> Iterator[tuple[str, Origin, KeyPair]]:
+        """Yield the source, the origin and the content of each file in the index. Skip damaged ones."""
         try:
             index = msgspec.json.decode(_read(self.directory / INDEX_NAME), type=list[tuple[bytes, str]])
         except (msgspec.MsgspecError, ValueError):
             return
         for source, name in index:
+            path = os.fsdecode(source)
+            # The released format of the index has no field for the origin.
+            origin = Origin.ORDERED if STORAGE_NAME in Path(path).parts else Origin.OPERATOR
             if pair := self.load(name):
-                yield os.fsdecode(source), pair
+                yield path, origin, pair
 
     def save_index(self, served: Sequence[Certificate], previous: Iterable[Certificate]) -> None:
         """Store `served`, and delete the files that have been unused longest. Raise OSError on failure."""

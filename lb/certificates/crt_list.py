@@ -8,7 +8,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from lb.certificates.selection import Certificate
+from lb.certificates.published import Certificate
 
 MAX_FILTERS = 100
 """Maximum number of names, and of exceptions, on one line. HAProxy limits a line to 64 KiB."""

@@ -14,15 +14,13 @@ from msgspec import Struct
 
 from gossip.errors import GossipError
 from gossip.safe_read import decode_text
-from lb.certificates.selection import Trust
+from lb.certificates.published import Trust
+from lb.system.pem_blocks import PEM_BLOCK, is_truncated
 
 MIN_RSA_BITS = 2048
 """OpenSSL's default security level rejects shorter keys, and HAProxy then rejects its whole configuration."""
 MIN_EC_BITS = 256
 
-_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----([^-]*(?:-[^-]+)*)-----END \1-----")
-_BOUNDARY = re.compile(rb"-----(?:BEGIN|END)|^-{1,5}[BEGIN]{0,4}\Z", re.MULTILINE)
-"""Matches a PEM boundary, or the first characters of a boundary at the end of a truncated file."""
 _DER_SEQUENCE = b"\x30"
 _HOST_NAME = re.compile(r"(?=.{1,253}\Z)(?:\*\.)?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*")
 _STAGING_MARK = "(STAGING)"
@@ -69,7 +67,7 @@ def parse(content: bytes) -> Parsed:
         text = content  # the comments between the blocks may have any encoding
     if is_truncated(text):
         raise CertificateError("the file is incomplete")
-    blocks = _BLOCK.findall(text)
+    blocks = PEM_BLOCK.findall(text)
     if text.strip() and not blocks:
         raise CertificateError("the file is not in PEM format")
     if any(label.startswith(b"ENCRYPTED") or b",ENCRYPTED" in body for label, body in blocks):
@@ -78,11 +76,6 @@ def parse(content: bytes) -> Parsed:
         tuple(_load_certificate(_decode(body)) for label, body in blocks if label == b"CERTIFICATE"),
         tuple(_load_key(_decode(body)) for label, body in blocks if label.endswith(b"PRIVATE KEY")),
     )
-
-
-def is_truncated(content: bytes) -> bool:
-    """Return whether `content` has a PEM block that lacks its beginning or its end."""
-    return _BOUNDARY.search(_BLOCK.sub(b"\n", content)) is not None
 
 
 def combine(chain: Sequence[x509.Certificate], key: PrivateKeyTypes) -> KeyPair:

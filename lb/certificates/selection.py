@@ -16,69 +16,12 @@ until a certificate that is as good replaces it, until it expires, or until the 
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from datetime import UTC, datetime
-from enum import IntEnum
-from pathlib import Path
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from lb.certificates.published import Certificate, FailedOrder, Trust, format_time, wildcard_for
 
-class Trust(IntEnum):
-    """How likely it is that clients accept a certificate's issuer. A higher value is better."""
-
-    SELF_SIGNED = 0
-    STAGING = 1  # from Let's Encrypt's test server
-    NO_ISSUER = 2  # signed by a CA whose certificate is not in the chain
-    CHAINED = 3
-
-
-class Certificate(Struct, frozen=True, kw_only=True):
-    """A certificate that HAProxy can load from `path`. Times are seconds since 1970."""
-
-    path: Path  # the combined PEM file, whose content never changes
-    names: tuple[str, ...]  # in lower case; after `select`, only the names for which it is served
-    not_after: float
-    not_before: float = 0.0
-    key_type: str = ""
-    trust: Trust = Trust.CHAINED
-    source: str = ""  # the file from which the certificate was read
-    is_kept: bool = False  # no file has the certificate any more
-    exceptions: tuple[str, ...] = ()  # hosts under its wildcards that have a better certificate
-
-    def is_valid_at(self, now: float) -> bool:
-        """Return whether `now` is within the validity period."""
-        return self.not_before <= now <= self.not_after
-
-    def covers(self, host: str) -> bool:
-        """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""
-        host = host.lower().removesuffix(".")
-        return host in self.names or _wildcard_for(host) in self.names
-
-
-class FailedOrder(Struct, frozen=True):
-    """Why gossip-lb could not order the certificate for `host`. `kind` is one word for `reason`."""
-
-    host: str
-    kind: str
-    reason: str
-    next_attempt: float
-
-
-class CertificateSet(Struct, frozen=True):
-    """The certificates to serve. Clients that send no name get the first."""
-
-    certificates: tuple[Certificate, ...] = ()
-    problems: tuple[str, ...] = ()  # one sentence for each
-    unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
-    automatic_hosts: tuple[
-        str, ...
-    ] = ()  # gossip-lb orders their certificates, because the operator has none
-    failed_orders: tuple[FailedOrder, ...] = ()
-
-    def covers(self, host: str) -> bool:
-        """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""
-        return any(certificate.covers(host) for certificate in self.certificates)
+__all__ = ["FailedOrder", "defect", "format_time", "keep", "select"]
 
 
 def keep(
@@ -114,7 +57,7 @@ def select(candidates: Iterable[Certificate], now: float) -> tuple[Certificate, 
         for winner in winners.values():
             names[winner.path].add(name)
         # HAProxy prefers an ECDSA wildcard to an RSA certificate with the exact name.
-        for wildcard in by_name.get(_wildcard_for(name), ()):
+        for wildcard in by_name.get(wildcard_for(name), ()):
             if _quality(wildcard, now) < best and winners:
                 exceptions[wildcard.path].append(name)
     served = (
@@ -143,11 +86,6 @@ def defect(certificate: Certificate, now: float) -> str | None:
     }.get(certificate.trust)
 
 
-def format_time(seconds: float) -> str:
-    """Format seconds since 1970 for a message."""
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
-
-
 def _quality(certificate: Certificate, now: float) -> tuple[bool, Trust]:
     return certificate.is_valid_at(now), certificate.trust
 
@@ -156,12 +94,6 @@ def _replaces(new: Certificate, old: Certificate, now: float) -> bool:
     """Return whether `new` makes `old` unnecessary for the names that both cover."""
     is_successor = new.key_type == old.key_type or new.source == old.source
     return is_successor and _quality(new, now) >= _quality(old, now)
-
-
-def _wildcard_for(host: str) -> str:
-    """Return the wildcard that covers `host`, or "" if there is none."""
-    label, _, parent = host.partition(".")
-    return f"*.{parent}" if label else ""
 
 
 def _by_name(certificates: Iterable[Certificate]) -> dict[str, list[Certificate]]:
@@ -173,4 +105,4 @@ def _by_name(certificates: Iterable[Certificate]) -> dict[str, list[Certificate]
 
 
 def _covering(by_name: dict[str, list[Certificate]], name: str) -> list[Certificate]:
-    return by_name.get(name, []) + by_name.get(_wildcard_for(name), [])
+    return by_name.get(name, []) + by_name.get(wildcard_for(name), [])

@@ -11,12 +11,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
 from lb.certificates.pem import CertificateError, parse
+from lb.certificates.settings import CertificateSettings
 
 MAX_KEY_BYTES = 64 * 1024
 MAX_ACCOUNTS = 16
@@ -28,6 +30,30 @@ _REQUIRED_MEMBERS = {"RSA": ("e", "kty", "n"), "EC": ("crv", "kty", "x", "y")}
 _CURVES = {"secp256r1": "P-256", "secp384r1": "P-384", "secp521r1": "P-521"}
 _ACCOUNT_KEYS = ("**/private_key.json", "*/*/keys/*.key", "*/*/*.key")
 """Where certbot, lego 4 and lego 5 keep account keys, below their ``accounts`` directory."""
+
+
+class Account(NamedTuple):
+    """The account of the operator's ACME client. `thumbprint` is "" if there is none."""
+
+    thumbprint: str
+    warning: str = ""
+
+
+def choose_account(settings: CertificateSettings) -> Account:
+    """Return the account for which HAProxy answers challenges. Raise `ConfigError` for an unusable file."""
+    if settings.thumbprint:
+        return Account(settings.thumbprint)
+    if settings.account_file is not None:
+        return Account(acme_thumbprint(settings.account_file))
+    found = () if settings.source is None else find_account_thumbprints(settings.source)
+    if len(found) <= 1:
+        return Account(found[0] if found else "")
+    warning = (
+        f"there are {len(found)} ACME accounts, and challenges are answered only for the oldest: "
+        "set acme_account in [lb.https] to the key file of the right account"
+    )
+    # An account that is added later must not displace the account that renews the certificates.
+    return Account(found[-1], warning)
 
 
 def acme_thumbprint(path: Path) -> str:
@@ -66,9 +92,11 @@ def find_account_thumbprints(certificates_dir: Path) -> tuple[str, ...]:
     return tuple(dict.fromkeys(thumbprint for _, thumbprint in sorted(production or staging)))
 
 
-def account_paths(certificates_dir: Path) -> list[Path]:
-    """Return the paths whose change can change the result of `find_account_thumbprints`."""
-    paths = _account_directories(certificates_dir)
+def account_paths(settings: CertificateSettings) -> list[Path]:
+    """Return the paths whose change can change the result of `choose_account`."""
+    if settings.account_file is not None:
+        return [settings.account_file]
+    paths = [] if settings.source is None else _account_directories(settings.source)
     for accounts in tuple(paths):
         with suppress(OSError):
             paths += islice(accounts.rglob("*"), MAX_ACCOUNTS * _PATHS_PER_ACCOUNT)

@@ -16,6 +16,7 @@ from gossip.agent.tasks.reload import Accept, changed_keys
 from gossip.errors import ConfigError, GossipError
 from gossip.ipc.reload_bodies import ReloadResult
 from gossip.safe_read import read_bounded
+from lb.certificates.service import CertificateService
 from lb.controller import Controller
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.includes import FileSet
@@ -62,6 +63,7 @@ class CurrentSite:
         applier: ConfigApplier,
         balancer: HAProxyBalancer,
         controller: Controller,
+        certificates: CertificateService,
     ) -> None:
         self.site = site
         self.installed = trio.Event()
@@ -70,6 +72,8 @@ class CurrentSite:
         self._applier = applier
         self._balancer = balancer
         self._controller = controller
+        self._certificates = certificates
+        certificates.use(site.certificates)
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
         controller.on_decision.append(self._note_decision)
@@ -90,7 +94,8 @@ class CurrentSite:
 
         `reason` appears in the history. Without one, HAProxy gets the site with the next change of servers.
         """
-        before, self.site = self.site, site.with_current_certificates()
+        self._certificates.use(site.certificates)
+        before, self.site = self.site, site.with_certificates(self._certificates.published)
         self._use_mode()
         self._applier.reconfigure(site.settings.deployment)
         if site.plan != before.plan:
@@ -100,6 +105,14 @@ class CurrentSite:
         self._balancer.use_renderer(self.site.renderer, reason, self._controller.decisions.plan)
         self.installed.set()
         self.installed = trio.Event()
+
+    def note_certificates(self) -> None:
+        """Take the certificates that the service has published. New problems alone do not affect HAProxy."""
+        site = self.site.with_certificates(self._certificates.published)
+        if site.renderer is self.site.renderer:
+            self.site = site
+        else:
+            self.install(site, "certificates changed")
 
     def _use_mode(self) -> None:
         is_in_place = self.site.mode is SiteMode.IN_PLACE
@@ -181,7 +194,8 @@ class CurrentSite:
     def _load(self, settings: LbConfig) -> Site:
         if self.site.mode is SiteMode.IN_PLACE:
             self._target.file.follow_link(Path(settings.config_path))
-        return load_site(settings, read_from_disk(self._target.file), self._agent, self.site)
+        found = read_from_disk(self._target.file)
+        return load_site(settings, found, self._agent, self.site, service=self._certificates)
 
     def _verify(self, site: Site, plan: Plan) -> None:
         file, running, path = self._target.file, self._applier.running, site.user_config_path

@@ -17,8 +17,8 @@ from gossip.agent import service
 from gossip.agent.agent import BackgroundTask
 from gossip.agent.service import EXIT_LEFT, Agent
 from gossip.errors import ConfigError
+from lb.certificates.service import CertificateService, Worker
 from lb.controller import Controller, DecisionTrigger
-from lb.daemon.automatic_certificates import AutomaticCertificates
 from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
@@ -26,9 +26,9 @@ from lb.daemon.reloads import Reloads, SettingsSource
 from lb.daemon.startup import open_site, prepare_files, write_managed_blocks
 from lb.daemon.supervision import make_supervisor, start_of, stop_haproxy
 from lb.daemon.traffic import TrafficTask
-from lb.daemon.watch import EditWatcher, watch_certificates
+from lb.daemon.watch import EditWatcher
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ConfigFile
@@ -58,8 +58,8 @@ async def open_daemon(settings: Settings, source: SettingsSource) -> AsyncIterat
         SwapError: there is no file yet, and the starter configuration could not be written.
     """
     with closing(ConfigFile(settings.lb.target, settings.lb.validator)) as file:
-        site = await trio.to_thread.run_sync(open_site, settings, file)
-        daemon = Daemon(settings, source, site, file)
+        site, certificates = await trio.to_thread.run_sync(open_site, settings, file)
+        daemon = Daemon(settings, source, site, file, certificates)
         await daemon.prepare()
         yield daemon
 
@@ -67,7 +67,14 @@ async def open_daemon(settings: Settings, source: SettingsSource) -> AsyncIterat
 class Daemon:
     """One load balancer. `open_daemon` creates it."""
 
-    def __init__(self, settings: Settings, source: SettingsSource, site: Site, file: ConfigFile) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        source: SettingsSource,
+        site: Site,
+        file: ConfigFile,
+        certificates: CertificateService,
+    ) -> None:
         config = site.settings
         self._haproxy = haproxy = HAProxy(
             config.sockets, runtime_timeout=config.runtime_timeout, reload_timeout=config.reload_timeout
@@ -82,11 +89,16 @@ class Daemon:
         )
         balancer = HAProxyBalancer(site.renderer, applier, target)
         self._controller = controller = Controller(config.settle, site.plan, balancer, trigger)
-        self.current = current = CurrentSite(site, settings.agent, target, applier, balancer, controller)
+        self.current = current = CurrentSite(
+            site, settings.agent, target, applier, balancer, controller, certificates
+        )
         traffic = TrafficTask(haproxy, balancer, controller, lambda: current.site)
         history = History(config.target.with_name(FOLDER_NAME))
-        drains, automatic = DrainStore(file), AutomaticCertificates(current, applier)
-        self._core = Core(current, target, applier, balancer, controller, traffic, drains, history, automatic)
+        drains, admin = DrainStore(file), CommandSocket(config.sockets.admin, config.runtime_timeout)
+        self._worker = Worker(admin.ask, applier.wait_until_idle, self._running_config)
+        self._core = Core(
+            current, target, applier, balancer, controller, traffic, drains, history, certificates
+        )
         self._reloads = Reloads(settings, source, current, applier)
         self._watcher = EditWatcher(current, applier, target.changes)
         self._settings, self._digest = settings, source.digest
@@ -203,12 +215,16 @@ class Daemon:
         """Serve renewed and added certificates."""
         await self._haproxy_ready.wait()
         await self._controller.review()  # the balancer needs its first plan
-        await watch_certificates(self.current)
+        await self._core.certificates.watch(self.current.note_certificates)
 
     async def order_certificates(self, agent: Agent) -> None:
         """Order and renew certificates, with ``acme_email``."""
         await self._haproxy_ready.wait()
-        await self._core.automatic.run(agent)
+        await self._core.certificates.order(agent, self._worker)
+
+    def _running_config(self) -> bytes | None:
+        running = self._applier.running
+        return running.content if running else None
 
     async def monitor_outages(self, _agent: Agent) -> None:
         """Log when HAProxy stops serving, and when it is back."""

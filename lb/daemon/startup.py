@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
+from lb.certificates.service import CertificateService
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.bind import listeners
@@ -21,7 +22,7 @@ from lb.haproxy.takeover.take_over import take_over
 from lb.policy.plan import make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import Settings, backends_by_service
-from lb.site.load import load_site
+from lb.site.load import load_site, open_certificates
 from lb.site.lost_lines import lost_frontends
 from lb.site.mode import SiteMode
 from lb.site.model import Site
@@ -35,8 +36,10 @@ MAX_LOST = 20
 """Maximum number of removed frontend lines that the warning lists."""
 
 
-def open_site(settings: Settings, file: ConfigFile) -> Site:
+def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateService]:
     """Lock `file`, take it over if the settings allow that, and load the site. The caller closes `file`.
+
+    Return the site, and the service that has prepared its certificates.
 
     Raises:
         ConfigError: gossip-lb may not change the file, or cannot use its directory or the settings.
@@ -51,7 +54,8 @@ def open_site(settings: Settings, file: ConfigFile) -> Site:
     if config.take_over:
         take_over(file, str(config.sockets.admin), refuse=carried_lines_validator(file, config))
     found = read_from_disk(file)
-    site = load_site(config, found, settings.agent)
+    certificates = open_certificates(config)
+    site = load_site(config, found, settings.agent, service=certificates)
     if lost := lost_frontends(site, found):
         if settings.file is None and (unreadable := why_directory_is_unreadable(os.environ)):
             raise ConfigError(unreadable)  # the lines probably came from a file in that directory
@@ -60,7 +64,7 @@ def open_site(settings: Settings, file: ConfigFile) -> Site:
         log.warning("clients lose what another template, or other settings, gave them", extra=extra)
     for warning in site.warnings:
         log.warning(warning)
-    return site
+    return site, certificates
 
 
 def _lock(config: LbConfig, file: ConfigFile) -> None:

@@ -1,4 +1,4 @@
-"""Passes edits of the operator's haproxy.cfg and renewed certificates to `CurrentSite`, without a signal.
+"""Passes edits of the operator's haproxy.cfg to `CurrentSite`, without a signal.
 
 `lb.haproxy.sync.change_detector` handles manual edits of the lines that gossip-lb manages.
 
@@ -9,11 +9,9 @@ The edit is retried, because the cause may be elsewhere, such as a missing certi
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from operator import attrgetter
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 
@@ -22,9 +20,7 @@ from lb.daemon.current_site import CurrentSite
 from lb.haproxy.process.inspection import running_master
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import ChangeDetector
-from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
-from lb.site.model import Site
 from lb.system.file_watch import WatchedFiles, is_being_written, stamps_of
 
 log = logging.getLogger("lb")
@@ -35,33 +31,6 @@ POLL_INTERVAL = 0.5
 An edit is applied once its writer has closed the file, and the file is unchanged between two polls.
 """
 RETRY_INTERVAL = 30.0
-
-Subject = TypeVar("Subject")
-
-
-async def watch_certificates(current: CurrentSite) -> None:
-    """Serve renewed and added certificates, until cancelled."""
-
-    async def watch(files: HttpsFiles) -> None:
-        await files.watch(lambda: current.install(current.site, "certificates changed"))
-
-    await follow(current, attrgetter("https"), watch)
-
-
-async def follow(
-    current: CurrentSite,
-    subject_of: Callable[[Site], Subject | None],
-    watch: Callable[[Subject], Awaitable[None]],
-) -> None:
-    """Run `watch` for the subject of the current site, if any. Restart it when the subject changes."""
-    while True:
-        subject = subject_of(current.site)
-        async with trio.open_nursery() as nursery:
-            if subject is not None:
-                nursery.start_soon(watch, subject)
-            while subject_of(current.site) == subject:
-                await current.installed.wait()
-            nursery.cancel_scope.cancel()
 
 
 class EditWatcher:
@@ -76,7 +45,14 @@ class EditWatcher:
 
     async def run(self) -> None:
         """Apply edits until cancelled."""
-        await follow(self._current, attrgetter("user_config_path"), self._watch)
+        while True:
+            path = self._current.site.user_config_path
+            async with trio.open_nursery() as nursery:
+                if path is not None:
+                    nursery.start_soon(self._watch, path)
+                while self._current.site.user_config_path == path:
+                    await self._current.installed.wait()
+                nursery.cancel_scope.cancel()
 
     async def _watch(self, path: Path) -> None:
         watched_paths, fingerprint = partial(self._watched_paths, path), partial(self._fingerprint, path)

@@ -11,7 +11,6 @@ gossip-lb require that response to be exactly ``done``.
 """
 
 import logging
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -23,9 +22,10 @@ from gossip.agent.agent import Agent
 from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect, MemberJoined, QueryAnswered, QueryFinished
-from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from lb.controller import Controller
+from lb.peer_group import QUERY_TIMEOUT, is_peer, peer_balancers, peer_query
 from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_records
 from lb.state_files.directory import SwapError
 from lb.status.command_results import SEE_STATUS, CommandOutcome
@@ -35,9 +35,6 @@ log = logging.getLogger("lb")
 
 QUERY = "lb-word"
 OUTCOME_QUERY = "lb-outcome"
-ROLE = "role"
-QUERY_TIMEOUT = 3.0
-"""Seconds to wait for the responses of peers."""
 MAX_ATTEMPTS = 3
 """Attempts to send a message to a peer. The peer may run an older version, or a message may be lost."""
 RECORDS_PER_QUERY = 3
@@ -59,24 +56,6 @@ class Delivery(Struct, frozen=True):
     accepted: list[str]
     silent: list[str]
     rejected: list[str]
-
-
-def peer_query(agent: Agent, name: str, payload: bytes, seconds: float = QUERY_TIMEOUT) -> QueryRequest:
-    """Return a query to all members that have the same ``role`` tag as the balancer `agent`."""
-    role = re.escape(agent.members()[0].tags[ROLE])
-    return QueryRequest(
-        name=name, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=seconds
-    )
-
-
-def peer_balancers(agent: Agent, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
-    """Return the other balancers that have `status`. The HAProxy of a failed one may still serve."""
-    own, *others = agent.members()
-    return [member.name for member in others if member.status is status and _is_peer(own, member)]
-
-
-def _is_peer(own: SerfMember, other: SerfMember) -> bool:
-    return ROLE in own.tags and other.tags.get(ROLE) == own.tags[ROLE]
 
 
 class DrainReplication:
@@ -193,7 +172,7 @@ class DrainReplication:
             if not isinstance(effect, MemberJoined):
                 continue
             own = self._agent.driver.node.member(self._agent.name)
-            if own is not None and _is_peer(own, effect.member):
+            if own is not None and is_peer(own, effect.member):
                 self._peers_to_sync.add(effect.member.name)
                 self._wake.set()
 

@@ -23,7 +23,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import Seconds
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.peers.drain_replication import peer_balancers, peer_query
+from lb.peer_group import peer_balancers, peer_query
 from lb.peers.drift_digests import ListDigests, ServerDigests, list_digests
 from lb.system.offload import offload
 

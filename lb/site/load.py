@@ -13,6 +13,9 @@ from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
+from lb.certificates.automatic.settings import public_hosts
+from lb.certificates.service import CertificateService
+from lb.certificates.settings import CertificateSettings
 from lb.embed import with_agent_listeners
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
@@ -25,11 +28,9 @@ from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
 from lb.settings.config import LbConfig
-from lb.site.automatic import automatic_source, check_automatic
 from lb.site.host_facts import make_renderer
-from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode, choose_mode
-from lb.site.model import Site
+from lb.site.model import Site, https_of
 
 _USED_WITH_ANY_FILE = ("retry_non_idempotent",)
 """The keys of ``[lb.haproxy]`` that need no warning with a user-managed file."""
@@ -42,12 +43,12 @@ def load_site(
     previous: Site | None = None,
     *,
     carried: Carried | None = None,
-    scratch: Path | None = None,
+    service: CertificateService | None = None,
 ) -> Site:
     """Return the site for `settings` and the haproxy.cfg that was `found` on disk.
 
     The listeners of the embedded `agent` never become servers. `previous` is the site that is in effect.
-    `carried` is as for `LbConfig.render_for_host`. With `scratch`, certificates are copied to that directory.
+    `carried` is as for `LbConfig.render_for_host`. `service` prepares the certificates; by default a new one.
 
     Raises:
         ConfigError: a file cannot be read or used, or the operator's own lines would be lost.
@@ -56,22 +57,24 @@ def load_site(
     mode = choose_mode(settings, found, is_template_plain=template is not None)
     user_config = found.content if mode is SiteMode.IN_PLACE else template
     renderer: ConfigRenderer
-    https = None
+    certificates = None
     if user_config is None:
         try:
             files = find_files(settings, previous)
         except ConfigError:
             files = FileSet()  # a template's servers do not depend on the other files
         generated, warnings = make_renderer(settings, found, files, carried)
-        warnings += tuple(check_automatic(settings))
-        https = _open_https(settings, previous, scratch)
-        renderer = generated.with_https(https.current if https else None)
+        if (wanted := _certificate_settings(settings)) is not None:
+            service = service or open_certificates(settings)
+            warnings += service.check(wanted)
+            certificates = service.prepare(wanted)
+        renderer = generated.with_https(https_of(settings, certificates))
     else:
         files = find_files(settings, previous)
         renderer, warnings = _user_config_renderer(settings, mode, user_config, files)
     plan = settings.plan() if agent is None else with_agent_listeners(agent, settings.plan())
     plan = _with_static_entries(plan, renderer, files)
-    return Site(settings, mode, renderer, plan, files, user_config, https, warnings)
+    return Site(settings, mode, renderer, plan, files, user_config, certificates, warnings)
 
 
 @contextmanager
@@ -80,7 +83,13 @@ def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | Non
     if carried is not None:
         settings = replace(settings, take_over=True)
     with TemporaryDirectory() if settings.https_listen else nullcontext() as scratch:
-        yield load_site(settings, found, carried=carried, scratch=Path(scratch) if scratch else None)
+        service = open_certificates(settings, Path(scratch)) if scratch else None
+        yield load_site(settings, found, carried=carried, service=service)
+
+
+def open_certificates(settings: LbConfig, scratch: Path | None = None) -> CertificateService:
+    """Return a service that continues from the previous run. With `scratch`, it writes only there."""
+    return CertificateService(settings.target.parent, scratch)
 
 
 def find_files(settings: LbConfig, previous: Site | None) -> FileSet:
@@ -108,14 +117,17 @@ def _variables_of(settings: LbConfig) -> Mapping[str, str] | None:
     return None if found is None else {name: value for name, value in found.items() if name not in digests}
 
 
-def _open_https(settings: LbConfig, previous: Site | None, scratch: Path | None) -> HttpsFiles | None:
-    https, automatic = settings.effective_https, automatic_source(settings)
-    if https is None:
+def _certificate_settings(settings: LbConfig) -> CertificateSettings | None:
+    if (https := settings.effective_https) is None:
         return None
-    files = None if previous is None else previous.https
-    if files is not None and (files.settings, files.automatic) == (https, automatic):
-        return files
-    return HttpsFiles(https, scratch or settings.target.parent, settings.target.parent, automatic)
+    return CertificateSettings(
+        source=Path(https.certificates) if https.certificates else None,
+        retired_hosts=https.retired_hosts,
+        account_file=Path(https.acme_account) if https.acme_account else None,
+        thumbprint=https.acme_thumbprint,
+        acme=settings.acme,
+        hosts=public_hosts(settings.routes),
+    )
 
 
 def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: FileSet) -> PlanConfig:

@@ -5,11 +5,12 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lb.certificates.published import Published
 from lb.haproxy.config.includes import FileSet
+from lb.haproxy.render.https import Https
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.policy.plan import PlanConfig
 from lb.settings.config import LbConfig
-from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
 
 
@@ -22,7 +23,7 @@ class Site(Struct, frozen=True):
     plan: PlanConfig  # which members become servers; it knows the site's own listeners and static servers
     files: FileSet  # the other configuration files that HAProxy loads
     user_config: bytes | None  # the content of `user_config_path`
-    https: HttpsFiles | None
+    certificates: Published | None  # None without HTTPS
     warnings: tuple[str, ...]  # the settings that cannot be applied as written, each with the reason
 
     @property
@@ -38,8 +39,23 @@ class Site(Struct, frozen=True):
         tables = self.settings.backend
         return {name: name in tables and bool(tables[name].eject) for name in self.settings.backends}
 
-    def with_current_certificates(self) -> "Site":
-        """Return the site with the certificates that `https` has now. Nothing else is read again."""
-        if self.https is None or not isinstance(self.renderer, Renderer):
+    def with_certificates(self, certificates: Published | None) -> "Site":
+        """Return the site with newer `certificates` for the same settings. Nothing else is read again."""
+        if not isinstance(self.renderer, Renderer):
             return self
-        return replace(self, renderer=self.renderer.with_https(self.https.current))
+        renderer = self.renderer.with_https(https_of(self.settings, certificates))
+        return replace(self, renderer=renderer, certificates=certificates)
+
+
+def https_of(settings: LbConfig, certificates: Published | None) -> Https | None:
+    """Return the template's values for HTTPS, or None without HTTPS."""
+    if certificates is None or settings.effective_https is None:
+        return None
+    return Https(
+        settings.effective_https,
+        certificates.crt_list,
+        certificates.names,
+        certificates.thumbprint,
+        certificates.challenge_map,
+        certificates.found.automatic_hosts,
+    )

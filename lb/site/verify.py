@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from gossip.errors import ConfigError, GossipError
 from gossip.escape import one_line
-from lb.certificates.automatic.storage import STORAGE_NAME
+from lb.certificates.published import Published
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
 from lb.haproxy.process.inspection import shares_network_namespace
@@ -25,7 +25,6 @@ from lb.haproxy.render.template_check import check_template
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import Plan, make_plan
 from lb.settings.config import LbConfig
-from lb.site.https_files import HttpsFiles
 from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.status.certificates import uncovered_hosts
@@ -91,8 +90,8 @@ def verify(candidate: Candidate, checks: Collection[Check]) -> Iterator[Finding]
         yield from _check_socket_directories(site)
     if Check.PERMISSIONS in checks:
         yield from _check_permissions(site.settings)
-    if Check.CERTIFICATES in checks and site.https is not None:
-        yield from check_certificates(site.settings, site.https)
+    if Check.CERTIFICATES in checks and site.certificates is not None:
+        yield from check_certificates(site.settings, site.certificates)
 
 
 def require(candidate: Candidate, checks: Collection[Check]) -> None:
@@ -145,10 +144,9 @@ def _check_permissions(settings: LbConfig) -> Iterator[Finding]:
         yield Finding(f"sockets and state can be created in {directory}", problem)
 
 
-def check_certificates(config: LbConfig, files: HttpsFiles) -> Iterator[Finding]:
+def check_certificates(config: LbConfig, published: Published) -> Iterator[Finding]:
     """Report each file, the routed hosts without a certificate, and the ACME account."""
-    found = files.certificates
-    directory = config.https.certificates or config.target.with_name(STORAGE_NAME)
+    found, directory = published.found, published.directory
     notes = (
         *(one_line(f"{each.source}: {', '.join(each.names)}") for each in found.certificates),
         *(one_line(f"not used: {file}: {reason}") for file, reason in found.unused),
@@ -158,14 +156,14 @@ def check_certificates(config: LbConfig, files: HttpsFiles) -> Iterator[Finding]
     elif not found.automatic_hosts:
         what = f"{directory} has no certificate yet, so only HTTP is served"
         yield Finding(what, notes=notes, is_warning=True)
-    for problem in (*found.problems, *filter(None, [files.account_warning])):
+    for problem in (*found.problems, *filter(None, [published.account_warning])):
         yield Finding(one_line(problem), is_warning=True)
     if found.automatic_hosts:
         yield Finding(f"certificates are ordered from {config.acme_directory}", notes=found.automatic_hosts)
     missing = [host for host in uncovered_hosts(found, config.routes) if host not in found.automatic_hosts]
     if missing and (found.certificates or found.automatic_hosts):
         yield Finding(f"no certificate covers {', '.join(missing)}", is_warning=True)
-    if thumbprint := files.current.thumbprint:
+    if thumbprint := published.thumbprint:
         yield Finding(f"ACME challenges are answered for the account with the thumbprint {thumbprint}")
     elif not config.acme_email:
         yield Finding("no ACME account was found, so ACME challenges go to the backends")

@@ -6,7 +6,7 @@ from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
 from gossip.phrases import counted
-from lb.certificates.selection import Certificate, CertificateSet, FailedOrder, format_time
+from lb.certificates.published import Certificate, CertificateSet, FailedOrder, format_time
 from lb.status.model import CertificateReport, Expiry
 
 DAY = 86_400

@@ -10,9 +10,8 @@ import pytest
 from cryptography import x509
 
 from lb.certificates.automatic.storage import Storage
-from lb.haproxy.render.https import HttpsSettings
-from lb.site.https_files import HttpsFiles
 from tests.compat.test_released import differences
+from tests.integration.lb.certificates.harness import started
 
 FILES = Path(__file__).with_name("files")
 AUTHORITY = "https://10.0.0.200:14000/dir"
@@ -30,8 +29,8 @@ def test_copy_of_2a400aa_stays_in_use_and_is_reported(tmp_path, monkeypatch, has
         source.mkdir()
         shutil.copy(original, source)
 
-    files = HttpsFiles(HttpsSettings(certificates=str(source)), directory)
-    (certificate,) = files.certificates.certificates
+    files = started(directory, source=source)
+    (certificate,) = files.published.found.certificates
     assert certificate.path == copy
     assert has_source or certificate.source == "/srv/certificates/shop.pem"
     (served,) = files.served_by((directory / "haproxy.cfg").read_bytes()).certificates

@@ -1,7 +1,7 @@
 """The HTTPS settings, and the frontend rules for HTTPS and forwarded headers. The module does no I/O.
 
 `HttpsSettings` is what the operator writes in ``[lb.https]``. `Https` adds what gossip-lb has found on disk:
-the certificates and the ACME account. `lb.site.https_files` finds those.
+the certificates and the ACME account. `lb.certificates.service` finds those.
 """
 
 import re

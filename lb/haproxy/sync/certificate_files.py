@@ -21,7 +21,6 @@ from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
-from lb.certificates.pem import is_truncated
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.certificate_paths import (
     CertificateReference,
@@ -37,6 +36,7 @@ from lb.policy.view import WorkerIdentity
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
 from lb.system.file_watch import Stamps, WatchedFiles, stamps_of
+from lb.system.pem_blocks import is_truncated
 
 log = logging.getLogger("lb")
 

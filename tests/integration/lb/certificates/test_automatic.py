@@ -8,14 +8,14 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.certificates.automatic.scheduler import Issued, Record
-from lb.certificates.automatic.settings import public_hosts
+from lb.certificates.automatic.settings import AcmeSettings, public_hosts
 from lb.certificates.automatic.storage import Storage, StorageError
-from lb.certificates.store import Automatic, CertificateStore
+from lb.certificates.prerequisites import is_on_volume
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.loader import conflict_warnings, load_lb_config
-from lb.site.automatic import is_on_volume
 from lb.site.load import load_site
+from tests.integration.lb.certificates.harness import scan_after_restart
 from tests.support.certificates import ROOT_CA, authority, issue
 
 SHOP, API = "shop.example.com", "api.example.com"
@@ -31,8 +31,8 @@ def store_certificate(storage: Storage, host: str, **options) -> None:
 
 
 def scan(storage: Storage, *hosts: str):
-    own, state = storage.parent / "own", storage.parent / "state"
-    return CertificateStore(own, state, automatic=Automatic(hosts, storage)).scan()
+    acme = AcmeSettings("ops@example.com", storage.directory_url)
+    return scan_after_restart(storage.parent, source=storage.parent / "own", acme=acme, hosts=hosts)
 
 
 def settings(tmp_path, text: str = "", **flags):

@@ -12,8 +12,7 @@ import trio
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from lb.cli import run as gossip_lb
-from lb.haproxy.render.https import HttpsSettings
-from lb.site.https_files import HttpsFiles
+from tests.integration.lb.certificates.harness import started
 from tests.integration.lb.run_harness import balancing
 from tests.support.certificates import Issued, client_context, issue, write_like_certbot
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
@@ -56,7 +55,7 @@ async def test_each_host_gets_its_best_certificate(site: HAProxySite, tmp_path) 
     }
     for name, issued in files.items():
         (tmp_path / f"{name}.pem").write_bytes(issued.combined)
-    crt_list = HttpsFiles(HttpsSettings(certificates=str(tmp_path)), site.directory).current.crt_list
+    crt_list = started(site.directory, source=tmp_path).published.crt_list
     bind = f"bind {HOST}:{site.port}"
     expected = {
         SHOP: "b-shop",

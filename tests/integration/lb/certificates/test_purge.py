@@ -5,8 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from lb.haproxy.render.https import HttpsSettings
-from lb.site.https_files import HttpsFiles
+from tests.integration.lb.certificates.harness import started
 from tests.support.certificates import issue
 from tests.support.paths import ROOT
 
@@ -24,11 +23,11 @@ def test_purge_keeps_only_what_haproxy_cfg_names(tmp_path, uses_https):
         each.mkdir(parents=True)
     for _ in range(2):
         (source / "a.pem").write_bytes(issue("a.example").combined)
-        files = HttpsFiles(HttpsSettings(certificates=str(source)), directory)
-    bind = files.current.binds[0] if uses_https else ":80"
+        files = started(directory, source=source).published
+    bind = f":443 ssl crt-list {files.crt_list}" if uses_https else ":80"
     for name in (".lb.good", ".lb.state", ".lb.history/changes", "haproxy.cfg"):
         (directory / name).write_text(f"server-state-file {directory}/.lb.state\nbind {bind}\n")
-    needed = [Path(files.current.crt_list), files.certificates.certificates[0].path] if uses_https else []
+    needed = [Path(files.crt_list), files.found.certificates[0].path] if uses_https else []
     assert purge(directory) == {directory / "haproxy.cfg", *needed, *(path.parent for path in needed)}
 
 

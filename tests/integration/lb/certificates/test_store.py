@@ -11,16 +11,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.certificates import copies, layouts
+from lb.certificates import copies, decisions, layouts, list_files
 from lb.certificates import store as store_module
-from lb.certificates.selection import CertificateSet
-from lb.certificates.store import PROBLEM_DELAY, RESCAN_INTERVAL, CertificateStore
+from lb.certificates.published import CertificateSet
+from lb.certificates.service import CertificateService
+from lb.certificates.settings import CertificateSettings
+from lb.certificates.store import CERTIFICATES_NAME
 from lb.certificates.thumbprints import acme_thumbprint
-from lb.haproxy.render.https import HttpsSettings
+from lb.certificates.watch import PROBLEM_DELAY, RESCAN_INTERVAL
 from lb.settings.config import LbConfig
-from lb.site import https_files
-from lb.site.https_files import HttpsFiles
 from lb.site.verify import check_certificates
+from tests.integration.lb.certificates.harness import config_of, scan_after_restart, started
 from tests.support.certificates import DAY, ROOT_CA, issue, write_like_certbot
 
 HOST = "shop.example.com"
@@ -41,7 +42,7 @@ def write(directory: Path, files: dict[str, bytes]) -> None:
 
 def scan(source, below="", retired=()) -> CertificateSet:
     """Scan with a new store, as after a restart."""
-    return CertificateStore(source / below, source.parent / "state", retired).scan()
+    return scan_after_restart(source.parent, source=source / below, retired_hosts=tuple(retired))
 
 
 def served(found: CertificateSet) -> list[tuple[Path, tuple[str, ...]]]:
@@ -175,11 +176,10 @@ def test_certificate_whose_file_is_gone_is_served_until_its_host_is_retired(sour
 
 
 def test_renewal_without_a_name_leaves_that_name_its_certificate(source):
-    store = CertificateStore(source, source.parent / "state")
     write(source, {"a.pem": issue(HOST, "b.example").combined})
-    (old,) = store.scan().certificates
+    (old,) = scan(source).certificates
     write(source, {"a.pem": issue(HOST, days=(-1, 6)).combined})
-    for found in (store.scan(), store.scan(), scan(source)):
+    for found in (scan(source), scan(source)):
         assert [(path == old.path, names) for path, names in served(found)] == [
             (False, (HOST,)),
             (True, ("b.example",)),
@@ -191,7 +191,7 @@ def test_damaged_state_is_rebuilt(source):
     write(source, {"a.pem": SHOP.combined})
     good = scan(source)
     content = good.certificates[0].path.read_bytes()
-    for path in (source.parent / "state").iterdir():
+    for path in (source.parent / CERTIFICATES_NAME).iterdir():
         path.write_bytes(b"[")
     assert scan(source) == good
     assert good.certificates[0].path.read_bytes() == content
@@ -213,23 +213,23 @@ def test_renewal_that_cannot_be_copied_leaves_the_previous_certificate(source, m
     monkeypatch.setattr(os, "fsync", fail)
     found = scan(source)
     assert served(found) == served(good)
-    assert "state: cannot write to the directory" in found.problems[-1]
-    assert "a.pem: the certificate cannot be copied" in found.problems[0]
+    assert f"{CERTIFICATES_NAME}: cannot write to the directory" in found.problems[0]
+    assert "a.pem: the certificate cannot be copied" in found.problems[1]
 
 
 def test_only_the_files_that_were_replaced_longest_ago_are_deleted(source, monkeypatch):
     monkeypatch.setattr(copies, "MAX_UNUSED_FILES", 1)
-    store, paths = CertificateStore(source, source.parent / "state"), []
+    paths = []
     for number in range(4):
         write(source, {"a.pem": issue(HOST).combined})
-        paths.append(store.scan().certificates[0].path)
+        paths.append(scan(source).certificates[0].path)
         os.utime(paths[-1], (0, 0))  # in use for a long time
         if number:
             os.utime(paths[-2], (number, number))
     assert [path.exists() for path in paths] == [False, False, True, True]
 
 
-@pytest.mark.parametrize("limit", [(store_module, "MAX_CERTIFICATES"), (layouts, "MAX_ENTRIES")])
+@pytest.mark.parametrize("limit", [(decisions, "MAX_CERTIFICATES"), (layouts, "MAX_ENTRIES")])
 def test_files_above_a_limit_do_not_displace_the_certificates_in_use(source, monkeypatch, limit):
     monkeypatch.setattr(*limit, 2)
     write(source, {"z.pem": SHOP.combined})
@@ -261,7 +261,8 @@ async def running(task, *arguments):
 async def test_watch_reports_renewals_and_lasting_problems_once(source, virtual_time, caplog):
     caplog.set_level(logging.INFO, "lb")
     sets, path = [], source / "a.pem"
-    async with running(CertificateStore(source, source.parent / "state", ["b"]).watch, sets.append):
+    service = open_files(source, retired_hosts=("b",))
+    async with running(service.watch, lambda: sets.append(service.published.found)):
         for content, seconds in [
             (issue("b").combined, 2),
             (SHOP.combined, 2),
@@ -285,8 +286,9 @@ async def test_watch_follows_the_validity_periods_of_unchanged_files(source, vir
         source,
         {"a.pem": issue(HOST, days=(-1, change)).combined, "b.pem": issue(HOST, days=(change, 9)).combined},
     )
-    sets = []
-    async with running(CertificateStore(source, source.parent / "state").watch, sets.append):
+    service = open_files(source)
+    sets = [service.published.found]
+    async with running(service.watch, lambda: sets.append(service.published.found)):
         await trio.sleep(590)
         assert [found.certificates[0].source for found in sets] == [f"{source}/a.pem"]
         await trio.sleep(100)
@@ -301,12 +303,8 @@ async def test_watch_follows_the_validity_periods_of_unchanged_files(source, vir
     ]
 
 
-def open_files(source: Path, **settings) -> HttpsFiles:
-    return HttpsFiles(HttpsSettings(certificates=str(source), **settings), source.parent)
-
-
-def config_of(files: HttpsFiles) -> bytes:
-    return f"frontend a\n    bind {files.current.binds[0]}\n".encode()
+def open_files(source: Path, **settings) -> CertificateService:
+    return started(source.parent, source=source, **settings)
 
 
 @pytest.mark.trio
@@ -339,9 +337,9 @@ async def test_new_settings_keep_what_was_served_and_change_nothing_before_they_
     files = open_files(source)
     async with running(files.watch, lambda: None):
         await trio.sleep(5)
-    other = HttpsSettings(certificates=f"{source}/b/c", retired_hosts=(HOST,))
-    assert HttpsFiles(other, source.parent).current.names == ("b",)
-    assert open_files(source.with_name("mistyped")).current.crt_list == files.current.crt_list
+    other = CertificateSettings(source=source / "b/c", retired_hosts=(HOST,))
+    assert files.prepare(other).names == ("b",)
+    assert open_files(source.with_name("mistyped")).published.crt_list == files.published.crt_list
 
 
 @pytest.mark.trio
@@ -350,7 +348,7 @@ async def test_challenges_are_answered_for_the_first_account_even_if_it_disappea
 ):
     files, changes = open_files(source), []
     first, second = (f"accounts/ca/{name}/keys/{name}.key" for name in "ba")
-    async with running(files.watch, lambda: changes.append(files.current.thumbprint)):
+    async with running(files.watch, lambda: changes.append(files.published.thumbprint)):
         (source / first).parent.mkdir(parents=True)
         await trio.sleep(5)
         write(source, {first: KEY})
@@ -361,7 +359,7 @@ async def test_challenges_are_answered_for_the_first_account_even_if_it_disappea
         await trio.sleep(5)
         shutil.rmtree(source / "accounts")
         await trio.sleep(5)
-    assert changes == [thumbprint]
+    assert [*dict.fromkeys(filter(None, changes))] == [changes[-1]] == [thumbprint]
     assert [
         "2 ACME accounts" in record.reason for record in caplog.records if record.levelname == "WARNING"
     ] == [True]
@@ -373,27 +371,27 @@ async def test_renewal_is_applied_despite_an_unreadable_account_and_after_a_fail
 ):
     account, lists = source.parent / "account", source.parent / ".lb.crt-lists"
     account.write_bytes(KEY)
-    files = open_files(source, acme_account=str(account))
-    before = files.current
+    files = open_files(source, account_file=account)
+    before = files.published
     async with running(files.watch, lambda: None):
         account.unlink()
         shutil.rmtree(lists)
         lists.touch()
         write(source, {"a.pem": SHOP.combined})
         await trio.sleep(5)
-        assert files.current == before
+        assert files.published == before
         lists.unlink()
         await trio.sleep(5)
-    assert (files.current.names, files.current.thumbprint) == ((HOST,), before.thumbprint)
+    assert (files.published.names, files.published.thumbprint) == ((HOST,), before.thumbprint)
     assert before.thumbprint
 
 
 def test_only_the_oldest_crt_lists_are_deleted(source, monkeypatch):
-    monkeypatch.setattr(https_files, "MAX_CRT_LISTS", 1)
+    monkeypatch.setattr(list_files, "MAX_CRT_LISTS", 1)
     lists = []
     for number in range(3):
         write(source, {"a.pem": issue(HOST).combined})
-        lists.append(Path(open_files(source).current.crt_list))
+        lists.append(Path(open_files(source).published.crt_list))
         os.utime(lists[-1], (number, number))
     assert [path.exists() for path in lists] == [False, True, True]
 
@@ -401,8 +399,8 @@ def test_only_the_oldest_crt_lists_are_deleted(source, monkeypatch):
 def test_check_names_every_file_and_warns_about_a_missing_intermediate(source):
     write(source, {"a.crt": LEAF, "a.key": KEY, "a.txt": b""})
     files = open_files(source)
-    config = LbConfig(https=files.settings, routes={HOST: "web", "b.example/x": "web"})
-    listed, intermediate, uncovered, _ = check_certificates(config, files)
+    config = LbConfig(routes={HOST: "web", "b.example/x": "web"})
+    listed, intermediate, uncovered, _ = check_certificates(config, files.published)
     assert listed.notes[0] == f"{source}/a.crt: {HOST}"
     assert listed.notes[1].startswith(f"not used: {source}/a.txt: the name does not end in")
     assert (intermediate.is_warning, "intermediate" in intermediate.what) == (True, True)

@@ -7,13 +7,12 @@ import pytest
 from gossip.agent.agent import Agent
 from gossip.serf.effects import QueryAnswered
 from gossip.serf.queries import QueryRequest
+from lb.certificates import challenges
 from lb.certificates.automatic.orders import ChallengeError
 from lb.certificates.automatic.storage import Storage
-from lb.daemon import challenges
-from lb.daemon.challenges import QUERY, ChallengeMap, SharedChallenges
+from lb.certificates.challenges import CHALLENGE_MAP_NAME, QUERY, ChallengeMap, SharedChallenges
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.settings.loader import DEFAULT_TAGS
-from lb.site.https_files import CHALLENGE_MAP_NAME
 from tests.integration.lb.daemon.daemon_harness import request, second_balancer, second_site
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.user_config_harness import get
@@ -31,7 +30,7 @@ A, B, C, D = (f"{letter * 22}.{'k' * 43}" for letter in "abcd")
 def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(challenges, "PEER_TIMEOUT", math.inf)
     monkeypatch.setattr(challenges, "READY_TIMEOUT", math.inf)
-    monkeypatch.setattr("lb.daemon.automatic_certificates.JOIN_TIMEOUT", math.inf)
+    monkeypatch.setattr("lb.certificates.service.JOIN_TIMEOUT", math.inf)
 
 
 def acme(**https: object) -> dict[str, object]:
@@ -42,14 +41,13 @@ def acme(**https: object) -> dict[str, object]:
 
 def challenges_of(scene: Balanced) -> SharedChallenges:
     """Return what an order of this load balancer uses."""
-    socket = CommandSocket(scene.site.sockets.admin, COMMAND_TIMEOUT)
     path = scene.site.directory / CHALLENGE_MAP_NAME
-    return SharedChallenges(scene.agent, ChallengeMap(path, socket, scene.balancer._applier))
+    return SharedChallenges(scene.agent, ChallengeMap(path, scene.balancer._worker))
 
 
 def is_listening(scene: Balanced) -> bool:
     """Return whether the load balancer handles the challenge queries that arrive from now on."""
-    return scene.balancer._core.automatic._orders is not None
+    return scene.balancer._core.certificates._orders is not None
 
 
 async def answered(site: HAProxySite) -> list[str]:

@@ -1,11 +1,9 @@
 """Loads sites from settings and files in one directory, without a running load balancer."""
 
 import subprocess
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
-
-import trio
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.files.origin import FileOnDisk
@@ -14,7 +12,6 @@ from lb.haproxy.process.master_process import haproxy_command
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
-from lb.site.https_files import HttpsFiles
 from lb.site.load import load_site
 from lb.site.model import Site
 from tests.support.real_haproxy import HOST
@@ -138,18 +135,3 @@ def plan_of(site: Site, *ports: int) -> Plan:
 
 def rendered(site: Site, *ports: int) -> bytes:
     return site.renderer.render(plan_of(site, *ports))
-
-
-@asynccontextmanager
-async def watching(files: HttpsFiles, on_change: Callable[[], None] = lambda: None) -> AsyncIterator[None]:
-    """Follow `files` on virtual time. The block begins once the files have been read."""
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(files.watch, on_change)
-        await settle()
-        yield
-        nursery.cancel_scope.cancel()
-
-
-async def settle() -> None:
-    """Let enough virtual time pass for `watching` to notice a change."""
-    await trio.sleep(5)

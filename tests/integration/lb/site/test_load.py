@@ -8,11 +8,13 @@ from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
+from lb.certificates.service import CertificateService
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE
 from lb.haproxy.takeover.import_settings import Carried
 from lb.site.load import find_files, load_site, previewed_site
-from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, on_disk, rendered, watching
+from tests.integration.lb.certificates.harness import scan_after_restart
+from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, on_disk, rendered
 from tests.support.certificates import issue
 from tests.support.real_haproxy import HOST
 
@@ -145,27 +147,28 @@ def test_unreadable_other_file_stops_only_a_site_with_the_operators_file(host):
         load_site(host.settings(backends=("web",)), on_disk(OWN.encode()), previous=previous)
 
 
-def test_reload_keeps_the_watched_certificates_unless_their_settings_change(host):
-    def reloaded(previous, text: str = "", route: str = SHOP):
-        settings = host.settings(host.https(text), acme_email="ops@example.com", routes={route: "web"})
-        return load_site(settings, NOTHING, previous=previous)
+def test_reload_keeps_the_published_certificates_unless_their_settings_change(host):
+    def reloaded(route: str):
+        settings = host.settings(host.https(), acme_email="ops@example.com", routes={route: "web"})
+        return load_site(settings, NOTHING, service=service)
 
-    first = reloaded(host.generated())
-    assert first.https.current.crt_list.encode() in rendered(first)
-    assert reloaded(first).https is first.https
-    assert not reloaded(first, "redirect = false").https.settings.redirect
-    assert reloaded(first, route=ADMIN).https.current.automatic_hosts == (ADMIN,)
+    service = CertificateService(host.directory)
+    first = reloaded(SHOP)
+    service.use(first.certificates)
+    assert first.certificates.crt_list.encode() in rendered(first)
+    assert reloaded(SHOP).certificates is first.certificates
+    assert reloaded(ADMIN).certificates.found.automatic_hosts == (ADMIN,)
+    assert service.published is first.certificates
 
 
-@pytest.mark.trio
-async def test_preview_has_the_served_certificates_and_writes_nothing(host, autojump_clock):
+def test_preview_has_the_served_certificates_and_writes_nothing(host):
     host.write("certs/shop.pem", issue(SHOP).combined)
-    async with watching(host.generated(host.https()).https):
-        (host.directory / "certs/shop.pem").unlink()
+    scan_after_restart(host.directory, source=host.directory / "certs")
+    (host.directory / "certs/shop.pem").unlink()
     host.write("certs/admin.pem", issue(ADMIN).combined)
     settings, before = host.settings(host.https()), set(host.directory.rglob("*"))
     with previewed_site(settings, NOTHING, None) as site:
-        assert set(site.https.current.names) == {SHOP, ADMIN}
+        assert set(site.certificates.names) == {SHOP, ADMIN}
     assert set(host.directory.rglob("*")) == before
 
 

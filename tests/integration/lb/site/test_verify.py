@@ -224,7 +224,7 @@ def test_expired_certificate_and_second_account_are_warnings(host):
     assert expired.what.startswith(f"{source}: ")
     assert accounts.what.startswith("there are 2 ACME accounts")
     assert [expired.is_warning, accounts.is_warning] == [True, True]
-    assert answered.what.endswith(f"the account with the thumbprint {site.https.current.thumbprint}")
+    assert answered.what.endswith(f"the account with the thumbprint {site.certificates.thumbprint}")
 
 
 @pytest.mark.parametrize("has_public_host", [True, False])

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from lb.certificates.pairing import Inventory, pair_up
 from lb.certificates.pem import KeyPair
-from lb.certificates.selection import Trust
+from lb.certificates.published import Trust
 from tests.support.certificates import INTERMEDIATE_CA, ROOT_CA, Issued, authority, issue
 
 HOST = "shop.example.com"

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from gossip.drain.health_query import Severity
-from lb.certificates.selection import Certificate, CertificateSet
+from lb.certificates.published import Certificate, CertificateSet
 from lb.status.certificates import DAY, certificate_metrics, certificate_report, certificate_warnings
 
 

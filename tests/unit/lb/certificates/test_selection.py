@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lb.certificates.crt_list import MAX_FILTERS, format_crt_list, parse_crt_list
-from lb.certificates.selection import Certificate, CertificateSet, Trust, defect, keep, select
+from lb.certificates.published import Certificate, CertificateSet, Trust
+from lb.certificates.selection import defect, keep, select
 
 NOW = 5.0
 NAMES = ("a.example", "b.example", "*.example", "example")

@@ -17,7 +17,7 @@ from gossip.drain.health_query import (
     encode_health,
     worst_first,
 )
-from lb.certificates.selection import Certificate, CertificateSet
+from lb.certificates.published import Certificate, CertificateSet
 from lb.policy.error_rate import ErrorRates
 from lb.policy.traffic.findings import Findings, Kept
 from lb.policy.view import (

@@ -6,37 +6,37 @@ import stat
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.certificates.automatic.settings import AcmeSettings
+from lb.certificates.challenges import CHALLENGE_MAP_NAME
+from lb.certificates.list_files import CRT_LISTS_NAME, MAX_CRT_LISTS
+from lb.certificates.service import CertificateService
+from lb.certificates.store import CERTIFICATES_NAME
 from lb.certificates.thumbprints import acme_thumbprint
-from lb.haproxy.render.https import HttpsSettings
-from lb.site.https_files import (
-    CERTIFICATES_NAME,
-    CHALLENGE_MAP_NAME,
-    CRT_LISTS_NAME,
-    MAX_CRT_LISTS,
-    HttpsFiles,
-)
-from tests.integration.lb.site.site_harness import ADMIN, SHOP, Host, settle, watching
+from tests.integration.lb.certificates.harness import config_of, settle, started, watching
+from tests.integration.lb.site.site_harness import ADMIN, AUTHORITY, SHOP, Host
 from tests.support.certificates import issue
 
 BOTH = issue(ADMIN, SHOP).combined
 THUMBPRINT = "t" * 43
 
 
-def open_files(host: Host, **settings) -> HttpsFiles:
-    return HttpsFiles(HttpsSettings(certificates=f"{host.directory}/certs", **settings), host.directory)
+@pytest.fixture
+def host(tmp_path) -> Host:
+    return Host(tmp_path)
 
 
-def automatic_files(host: Host) -> HttpsFiles:
-    return host.generated(acme_email="ops@example.com", routes={SHOP: "web"}).https
+def open_files(host: Host, **settings) -> CertificateService:
+    return started(host.directory, source=host.directory / "certs", **settings)
 
 
-def config_of(files: HttpsFiles) -> bytes:
-    return f"frontend a\n    bind {files.current.binds[0]}\n".encode()
+def automatic_files(host: Host) -> CertificateService:
+    return started(host.directory, acme=AcmeSettings("ops@example.com", AUTHORITY), hosts=(SHOP,))
 
 
-def served(files: HttpsFiles, config: bytes | None) -> list[set[str]]:
+def served(files: CertificateService, config: bytes | None) -> list[set[str]]:
     return [set(certificate.names) for certificate in files.served_by(config).certificates]
 
 
@@ -51,7 +51,7 @@ def problems(caplog) -> list[str]:
 
 def test_crt_list_names_a_private_copy_of_each_certificate(host):
     host.write("certs/a.pem", BOTH)
-    https = open_files(host).current
+    https = open_files(host).published
     copy, *names = Path(https.crt_list).read_text().split()
     assert set(names) == set(https.names) == {ADMIN, SHOP}
     assert Path(copy).parent == host.directory / CERTIFICATES_NAME
@@ -63,13 +63,13 @@ def test_crt_list_names_a_private_copy_of_each_certificate(host):
 def test_crt_list_is_flushed_to_disk_once(host, monkeypatch):
     flushed = []
     monkeypatch.setattr(os, "fsync", lambda descriptor: flushed.append(os.fstat(descriptor).st_ino))
-    crt_list = Path(open_files(host).current.crt_list)
+    crt_list = Path(open_files(host).published.crt_list)
     open_files(host)
     assert flushed == [crt_list.stat().st_ino]
 
 
 def test_damaged_crt_list_is_repaired_and_only_the_oldest_other_lists_are_deleted(host):
-    crt_list = Path(open_files(host).current.crt_list)
+    crt_list = Path(open_files(host).published.crt_list)
     crt_list.write_text("damaged")
     newest_first = [crt_list.with_name(f"{number:032x}") for number in range(MAX_CRT_LISTS + 1)]
     for age, path in enumerate((*newest_first, crt_list)):
@@ -81,7 +81,7 @@ def test_damaged_crt_list_is_repaired_and_only_the_oldest_other_lists_are_delete
 
 
 def test_automatic_certificates_get_a_private_map_of_challenges(host):
-    challenges = Path(automatic_files(host).current.challenge_map)
+    challenges = Path(automatic_files(host).published.challenge_map)
     assert challenges == host.directory / CHALLENGE_MAP_NAME
     assert stat.S_IMODE(challenges.stat().st_mode) == 0o600
 
@@ -102,12 +102,19 @@ async def test_certificate_outlives_its_file_only_if_its_settings_took_effect(ho
     host.write("certs/a.pem", BOTH)
     open_files(host)
     source.unlink()
-    assert open_files(host).current.names == ()
+    assert open_files(host).published.names == ()
 
     source.write_bytes(BOTH)
     async with watching(open_files(host)):
         source.unlink()
-    assert set(open_files(host).current.names) == {ADMIN, SHOP}
+    assert set(open_files(host).published.names) == {ADMIN, SHOP}
+
+
+def test_reload_right_after_the_start_keeps_the_certificates(host):
+    host.write("certs/a.pem", BOTH)
+    service = open_files(host)
+    mistyped = replace(service.published.settings, source=host.directory / "cetrs")
+    assert service.prepare(mistyped).crt_list == service.published.crt_list
 
 
 def test_served_certificates_are_those_of_the_running_configuration(host):
@@ -137,7 +144,7 @@ def test_crt_list_decides_for_which_names_a_certificate_is_served(host, line, na
     host.write("certs/a.pem", BOTH)
     files = open_files(host)
     crt_list = host.write(
-        f"{CRT_LISTS_NAME}/{'0' * 32}", line.format(copy=files.certificates.certificates[0].path)
+        f"{CRT_LISTS_NAME}/{'0' * 32}", line.format(copy=files.published.found.certificates[0].path)
     )
     assert served(files, f"bind :443 ssl crt-list {crt_list}".encode()) == names
 
@@ -146,15 +153,15 @@ def test_account_in_the_settings_replaces_the_accounts_that_are_found(host):
     new_account(host, "a")
     new_account(host, "b")
     key = host.write("account.key", issue().key)
-    by_key, by_thumbprint = open_files(host, acme_account=key), open_files(host, acme_thumbprint=THUMBPRINT)
-    assert (by_key.current.thumbprint, by_key.account_warning) == (acme_thumbprint(Path(key)), "")
-    assert (by_thumbprint.current.thumbprint, by_thumbprint.account_warning) == (THUMBPRINT, "")
+    by_key, by_thumbprint = open_files(host, account_file=Path(key)), open_files(host, thumbprint=THUMBPRINT)
+    assert (by_key.published.thumbprint, by_key.published.account_warning) == (acme_thumbprint(Path(key)), "")
+    assert (by_thumbprint.published.thumbprint, by_thumbprint.published.account_warning) == (THUMBPRINT, "")
 
 
 @pytest.mark.trio
 async def test_first_account_stays_in_use_and_a_second_is_logged_once(host, autojump_clock, caplog):
     files, changes = open_files(host), []
-    async with watching(files, lambda: changes.append(files.current.thumbprint)):
+    async with watching(files, lambda: changes.append(files.published.thumbprint)):
         first = new_account(host, "b")
         os.utime(host.directory / "certs/accounts/ca/b/keys/b.key", (0, 0))
         await settle()
@@ -165,7 +172,7 @@ async def test_first_account_stays_in_use_and_a_second_is_logged_once(host, auto
         await settle()
         shutil.rmtree(host.directory / "certs/accounts")
         await settle()
-    assert changes == [first]
+    assert set(changes) == {first}
     (problem,) = problems(caplog)
     assert problem.startswith("there are 2 ACME accounts")
 
@@ -175,16 +182,16 @@ async def test_account_key_is_followed_and_its_damage_does_not_stop_a_renewal(ho
     key = host.directory / "account.key"
     key.write_bytes(issue().key)
     os.utime(key, (0, 0))  # the next key has the same size, and may be written in the same clock tick
-    files = open_files(host, acme_account=str(key))
+    files = open_files(host, account_file=key)
     async with watching(files):
         key.write_bytes(issue().key)
         thumbprint = acme_thumbprint(key)
         await settle()
-        assert files.current.thumbprint == thumbprint
+        assert files.published.thumbprint == thumbprint
         key.write_text("damaged")
         host.write("certs/a.pem", BOTH)
         await settle()
-    assert (files.current.thumbprint, set(files.current.names)) == (thumbprint, {ADMIN, SHOP})
+    assert (files.published.thumbprint, set(files.published.names)) == (thumbprint, {ADMIN, SHOP})
     (problem,) = problems(caplog)
     assert problem.startswith(f"{key} is not an ACME account key")
 
@@ -192,7 +199,7 @@ async def test_account_key_is_followed_and_its_damage_does_not_stop_a_renewal(ho
 @pytest.mark.trio
 async def test_crt_list_that_cannot_be_written_is_tried_again(host, autojump_clock, caplog):
     files, changes, lists = open_files(host), [], host.directory / CRT_LISTS_NAME
-    async with watching(files, lambda: changes.append(set(files.current.names))):
+    async with watching(files, lambda: changes.append(set(files.published.names))):
         shutil.rmtree(lists)
         lists.touch()
         host.write("certs/a.pem", BOTH)
@@ -209,7 +216,7 @@ async def test_crt_list_that_cannot_be_written_is_tried_again(host, autojump_clo
 async def test_files_are_not_read_again_while_nothing_changes(host, autojump_clock):
     files, changes = automatic_files(host), []
     challenges = host.directory / CHALLENGE_MAP_NAME
-    async with watching(files, lambda: changes.append(files.current)):
+    async with watching(files, lambda: changes.append(files.published)):
         os.utime(challenges, (0, 0))  # each refresh touches this file
         await settle()
     assert (changes, challenges.stat().st_mtime) == ([], 0)

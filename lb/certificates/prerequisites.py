@@ -1,4 +1,4 @@
-"""Finds what a site needs for automatic certificates, and what stands in their way. All functions block."""
+"""Finds what stands in the way of automatic certificates. All functions block."""
 
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -7,41 +7,30 @@ from pathlib import Path
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
-from lb.certificates.automatic.settings import public_hosts
-from lb.certificates.automatic.storage import Storage
-from lb.certificates.store import Automatic
-from lb.settings.config import LbConfig
+from lb.certificates.settings import CertificateSettings
 
 MAX_CA_FILE_BYTES = 4 * 1024 * 1024
 _MOUNTS = Path("/proc/self/mountinfo")
 
 
-def automatic_source(settings: LbConfig) -> Automatic | None:
-    """Return the host names that may get a certificate and their storage, or None without ``acme_email``."""
-    if not settings.acme_email:
-        return None
-    return Automatic(public_hosts(settings.routes), Storage(settings.target.parent, settings.acme_directory))
-
-
-def check_automatic(settings: LbConfig) -> Iterator[str]:
-    """Yield the warnings about ``acme_email``.
+def check_automatic(settings: CertificateSettings, directory: Path) -> Iterator[str]:
+    """Yield the warnings about ``acme_email``. The orders are stored below `directory`.
 
     Raises:
         ConfigError: no order could succeed.
     """
-    if not settings.acme_email:
+    if settings.acme is None:
         return
     if find_spec("acme") is None:
         raise ConfigError(
             "acme_email needs the Python library acme: use the HAProxy image, or install 'gossip-agent[lb]'"
         )
-    if path := settings.acme_ca_file:
+    if path := settings.acme.ca_file:
         roots = read_bounded(Path(path), "acme_ca_file", MAX_CA_FILE_BYTES)
         if b"CERTIFICATE-----" not in roots:
             raise ConfigError(f"acme_ca_file {path} has no certificate: name a PEM file with the root")
-    if not public_hosts(settings.routes):
+    if not settings.hosts:
         yield "acme_email orders nothing, because no route has a public host name such as shop.example.com"
-    directory = settings.target.parent
     if IS_IN_IMAGE and not is_on_volume(directory, _MOUNTS.read_text(errors="replace")):
         yield (
             f"{directory} is not a volume, so each new container orders its certificates again, until the "

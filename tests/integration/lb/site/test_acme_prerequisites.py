@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.site import automatic
+from lb.certificates import prerequisites
 from tests.integration.lb.site.site_harness import SHOP, Host
 from tests.support.certificates import ROOT_CA
 
@@ -51,11 +51,11 @@ def test_container_warns_if_its_certificates_would_not_outlast_it(
     host, monkeypatch, is_in_image, mount, warns
 ):
     line = f"3 1 8:1 {mount.format(directory=host.directory)} source rw\n"
-    monkeypatch.setattr(automatic, "IS_IN_IMAGE", is_in_image)
-    monkeypatch.setattr(automatic, "_MOUNTS", Path(host.write("mountinfo", ROOT_MOUNT + line.encode())))
+    monkeypatch.setattr(prerequisites, "IS_IN_IMAGE", is_in_image)
+    monkeypatch.setattr(prerequisites, "_MOUNTS", Path(host.write("mountinfo", ROOT_MOUNT + line.encode())))
     expected = [f"{host.directory} is not a volume"] if warns else []
     assert [warning.partition(",")[0] for warning in warnings_of(host)] == expected
 
 
 def test_mount_table_without_a_root_has_no_volume():
-    assert not automatic.is_on_volume(Path("/etc/haproxy"), "2 1 0:2 / /proc rw - proc proc rw\n")
+    assert not prerequisites.is_on_volume(Path("/etc/haproxy"), "2 1 0:2 / /proc rw - proc proc rw\n")

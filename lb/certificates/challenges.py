@@ -14,15 +14,15 @@ import trio
 from gossip.agent.agent import Agent
 from gossip.agent.listening import listening
 from gossip.atomic_file import replace_file
-from gossip.errors import ConfigError, LocalProtocolError
+from gossip.errors import ConfigError, GossipError, LocalProtocolError, os_reason
 from gossip.safe_read import read_bounded
 from gossip.serf.queries import IncomingQuery
 from lb.certificates.automatic.orders import ChallengeError
-from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.sync.applier import ConfigApplier
-from lb.peers.drain_replication import peer_balancers, peer_query
+from lb.certificates.worker import Worker
+from lb.peer_group import peer_balancers, peer_query
 
 QUERY = "lb-challenge"
+CHALLENGE_MAP_NAME = ".lb.acme-challenges"
 MAX_CHALLENGES = 200
 """Entries of the map, and queries that wait. The oldest entry is deleted. An old entry proves nothing."""
 PEER_TIMEOUT = 10.0
@@ -33,13 +33,20 @@ POLL_INTERVAL = 0.2
 _KEY_AUTHORIZATION = re.compile(r"[A-Za-z0-9_-]{22,200}\.[A-Za-z0-9_-]{43}")
 
 
+def create_map(path: Path) -> None:
+    """Create an empty map if `path` is missing, because HAProxy needs it to start. This function blocks."""
+    try:
+        path.touch(mode=0o600)
+    except OSError as error:
+        raise ConfigError(f"cannot create {path}: {os_reason(error)}") from None
+
+
 class ChallengeMap:
     """The responses by token, in the running worker and in the file `path`, which the next worker loads."""
 
-    def __init__(self, path: Path, socket: CommandSocket, applier: ConfigApplier) -> None:
+    def __init__(self, path: Path, worker: Worker) -> None:
         self._path = path
-        self._socket = socket
-        self._applier = applier
+        self._worker = worker
         self._lock = trio.Lock()
 
     async def require_ready(self) -> None:
@@ -54,12 +61,12 @@ class ChallengeMap:
         await self.require_ready()
         async with self._lock:
             evicted = await trio.to_thread.run_sync(self._append, key_authorization)
-        await self._applier.wait_until_idle()  # a reload in progress may have read the previous file
+        await self._worker.wait_until_idle()  # a reload in progress may have read the previous file
         if "found=no" in await self._ask(f"get map {self._path} {token}", expected="type="):
             await self._ask(f"add map {self._path} {token} {key_authorization}", expected="")
         for each in evicted:
-            with suppress(HAProxyError):
-                await self._socket.ask(f"del map {self._path} {_token_of(each)}")
+            with suppress(GossipError):
+                await self._worker.ask(f"del map {self._path} {_token_of(each)}")
 
     def _append(self, key_authorization: str) -> list[str]:
         """Add an entry to the file, and return the entries that no longer fit."""
@@ -78,8 +85,8 @@ class ChallengeMap:
         with trio.move_on_after(READY_TIMEOUT):
             while True:
                 try:
-                    response = (await self._socket.ask(command)).strip()
-                except HAProxyError as error:
+                    response = (await self._worker.ask(command)).strip()
+                except GossipError as error:
                     problem = str(error)
                 else:
                     if response.startswith(expected) and bool(response) == bool(expected):

@@ -1,0 +1,63 @@
+"""The directory of the crt-lists. A ``bind`` line names a list, because it has room for few certificates.
+
+The name of a crt-list is the digest of its content. So a renewed certificate changes haproxy.cfg, and the
+applier reloads HAProxy. All methods block.
+"""
+
+import hashlib
+import os
+import re
+from collections.abc import Iterable
+from pathlib import Path
+
+from gossip.atomic_file import replace_file
+from gossip.errors import ConfigError, os_reason
+from gossip.safe_read import read_bounded
+from lb.certificates.crt_list import format_crt_list, parse_crt_list
+from lb.certificates.published import Certificate
+
+CRT_LISTS_NAME = ".lb.crt-lists"
+MAX_CRT_LISTS = 200
+"""How many crt-lists are kept. A configuration in the history may still name an older list."""
+MAX_CRT_LIST_BYTES = 32 * 1024 * 1024
+_CRT_LIST = re.compile(rb"/%s/([0-9a-f]{32})\b" % re.escape(CRT_LISTS_NAME).encode())
+
+
+def list_named_by(config: bytes | None) -> str:
+    """Return the name of the crt-list in the HAProxy configuration `config`, or ""."""
+    match = _CRT_LIST.search(config or b"")
+    return match[1].decode() if match else ""
+
+
+class ListFiles:
+    """The crt-lists of the haproxy.cfg in the directory `parent`."""
+
+    def __init__(self, parent: Path) -> None:
+        self._directory = parent / CRT_LISTS_NAME
+
+    def read(self, name: str) -> dict[Path, tuple[str, ...]]:
+        """Return the entries of the list `name`, or none if the list cannot be read."""
+        try:
+            return parse_crt_list(read_bounded(self._directory / name, "the crt-list", MAX_CRT_LIST_BYTES))
+        except ConfigError:
+            return {}
+
+    def write(self, certificates: Iterable[Certificate]) -> Path:
+        """Return the path of a list that serves `certificates`. Raise `ConfigError` if it is unwritable."""
+        content = format_crt_list(certificates)
+        path = self._directory / hashlib.sha256(content).hexdigest()[:32]
+        try:
+            self._write(path, content)
+        except OSError as error:
+            raise ConfigError(f"cannot write the list of certificates {path}: {os_reason(error)}") from None
+        return path
+
+    def _write(self, path: Path, content: bytes) -> None:
+        if path.is_file() and path.read_bytes() == content:
+            return
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        older = sorted(self._directory.iterdir(), key=os.path.getmtime, reverse=True)
+        replace_file(path, content, prefix=".new.", durable=True)
+        for unused in older[MAX_CRT_LISTS:]:
+            if unused != path:
+                unused.unlink()

@@ -1,0 +1,100 @@
+"""The immutable values that `lb.certificates.service` publishes. This module does no I/O."""
+
+from datetime import UTC, datetime
+from enum import Enum, IntEnum, auto
+from pathlib import Path
+
+from msgspec import Struct
+
+from lb.certificates.settings import CertificateSettings
+
+
+class Trust(IntEnum):
+    """How likely it is that clients accept a certificate's issuer. A higher value is better."""
+
+    SELF_SIGNED = 0
+    STAGING = 1  # from Let's Encrypt's test server
+    NO_ISSUER = 2  # signed by a CA whose certificate is not in the chain
+    CHAINED = 3
+
+
+class Origin(Enum):
+    """Who has obtained a certificate."""
+
+    OPERATOR = auto()  # it is from the directory in the setting `certificates`
+    ORDERED = auto()  # gossip-lb has ordered it
+
+
+class Certificate(Struct, frozen=True, kw_only=True):
+    """A certificate that HAProxy can load from `path`. Times are seconds since 1970."""
+
+    path: Path  # the combined PEM file, whose content never changes
+    names: tuple[str, ...]  # in lower case; after `select`, only the names for which it is served
+    not_after: float
+    not_before: float = 0.0
+    key_type: str = ""
+    trust: Trust = Trust.CHAINED
+    origin: Origin = Origin.OPERATOR
+    source: str = ""  # the file from which the certificate was read
+    is_kept: bool = False  # no file has the certificate any more
+    exceptions: tuple[str, ...] = ()  # hosts under its wildcards that have a better certificate
+
+    def is_valid_at(self, now: float) -> bool:
+        """Return whether `now` is within the validity period."""
+        return self.not_before <= now <= self.not_after
+
+    def covers(self, host: str) -> bool:
+        """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""
+        host = host.lower().removesuffix(".")
+        return host in self.names or wildcard_for(host) in self.names
+
+
+class FailedOrder(Struct, frozen=True):
+    """Why gossip-lb could not order the certificate for `host`. `kind` is one word for `reason`."""
+
+    host: str
+    kind: str
+    reason: str
+    next_attempt: float
+
+
+class CertificateSet(Struct, frozen=True):
+    """The certificates to serve. Clients that send no name get the first."""
+
+    certificates: tuple[Certificate, ...] = ()
+    problems: tuple[str, ...] = ()  # one sentence for each
+    unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
+    automatic_hosts: tuple[str, ...] = ()  # the hosts whose certificates gossip-lb orders
+    failed_orders: tuple[FailedOrder, ...] = ()
+
+    def covers(self, host: str) -> bool:
+        """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""
+        return any(certificate.covers(host) for certificate in self.certificates)
+
+
+class Published(Struct, frozen=True, kw_only=True):
+    """What HAProxy must serve under `settings`. The files that this value names exist."""
+
+    settings: CertificateSettings
+    directory: Path  # where the certificates come from: the operator's directory, or else that of the orders
+    found: CertificateSet
+    crt_list: str  # the path of HAProxy's list of certificate files
+    thumbprint: str  # of the account of the operator's ACME client; "" if there is none
+    account_warning: str
+    challenge_map: str  # the path of the map from tokens to responses; "" without automatic certificates
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The host names and wildcards in the crt-list."""
+        return tuple(name for certificate in self.found.certificates for name in certificate.names)
+
+
+def format_time(seconds: float) -> str:
+    """Format seconds since 1970 for a message."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+def wildcard_for(host: str) -> str:
+    """Return the wildcard that covers `host`, or "" if there is none."""
+    label, _, parent = host.partition(".")
+    return f"*.{parent}" if label else ""
