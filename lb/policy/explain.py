@@ -37,6 +37,11 @@ EXPLANATIONS = {
     Cause.AGENT_FAILED: Explanation(
         "because its agent has failed", "its agent has failed", "start the agent, or replace the host"
     ),
+    Cause.UNVERIFIED: Explanation(
+        "until its agent responds again",
+        "it has stopped together with its agent, so another application may get its address",
+        "start the agent",
+    ),
     Cause.LEAVING: Explanation("because its member is leaving", "its member is leaving"),
     Cause.FAILED_DEPLOY: Explanation(
         "by a failed deploy",

@@ -43,6 +43,7 @@ class Cause(Enum):
     EJECTED = "ejected"  # it is clearly worse than the other servers: `lb.policy.traffic.ejection`
     GONE = "gone"  # its member has left, or has withdrawn the server
     AGENT_FAILED = "agent failed"  # its agent has failed while the server was drained
+    UNVERIFIED = "unverified"  # another application may have its address: `lb.policy.traffic.identity`
     LEAVING = "leaving"
     FAILED_DEPLOY = "failed deploy"
     DEPLOY = "deploy"
@@ -60,6 +61,7 @@ URGENCY = {
     Cause.EJECTED: Urgency.FAULT,
     Cause.GONE: Urgency.GONE,
     Cause.AGENT_FAILED: Urgency.GONE,
+    Cause.UNVERIFIED: Urgency.GONE,
     Cause.LEAVING: Urgency.HOST,
     Cause.FAILED_DEPLOY: Urgency.HOST,
     Cause.DEPLOY: Urgency.HOST,

@@ -225,6 +225,10 @@ class HoldInquiry:
             hosts = (host for backend in replaceable_in for host in snapshot.backend(backend).hosts.values())
             others = (hold for host in hosts if host.name != self.member for hold in host.holds)
             return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
+        waiting = backends & decisions.config.waits.keys()
+        is_only_host = any(not _has_other_server(backend, servers, snapshot) for backend in waiting)
+        if report.verdict is Verdict.YES and is_only_host:
+            report = Report(Verdict.ONLY)  # so that the host serves again if its deploy is slow, or fails
         if report.verdict.is_final:
             self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
         return report

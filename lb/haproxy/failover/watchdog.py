@@ -1,8 +1,8 @@
-"""A small process that ends the ejections if gossip-lb exits or hangs.
+"""A small process that ends temporary drains if gossip-lb exits or hangs.
 
-HAProxy has no drain that expires. So while a server is ejected, gossip-lb runs this module, and sends a
-heartbeat with the ejected servers after each poll. If the pipe closes or the heartbeats stop, the watchdog
-makes those servers ready. HAProxy then behaves as it does without gossip-lb.
+HAProxy has no drain that expires. So while a server is ejected or unverified, gossip-lb runs this module, and
+sends a heartbeat with those servers after each poll. If the pipe closes or the heartbeats stop, the
+watchdog makes those servers ready. HAProxy then behaves as it does without gossip-lb.
 """
 
 import json
