@@ -64,12 +64,21 @@ class Orders:
         self._records: dict[str, Record] = {}
         self._blocked: dict[str, _Blocked] = {}
         self._running: set[str] = set()
+        self._to_retry: set[str] = set()
         self._account_lock = trio.Lock()
         self._changed = trio.Event()
 
     def want(self, hosts: Iterable[str]) -> None:
         """Order and renew certificates for exactly `hosts` from now on."""
         self._hosts = tuple(hosts)
+        self._changed.set()
+
+    def retry_now(self) -> None:
+        """Start an attempt for each wanted name that has failed, as soon as the authority's limits allow.
+
+        An attempt that is running may have begun before the repair, so it is repeated if it fails.
+        """
+        self._to_retry = set(self._hosts)
         self._changed.set()
 
     def failures(self) -> tuple[FailedOrder, ...]:
@@ -80,8 +89,7 @@ class Orders:
         if blocked := self._blocked.get(host):
             return FailedOrder(host, blocked.failure.kind, blocked.failure.reason, blocked.retry_at)
         record = self._records.get(host, Record())
-        was_interrupted = record.failures > 0 and host not in self._running
-        failure = record.failure or (scheduler.INTERRUPTED if was_interrupted else None)
+        failure = record.failure if host in self._running else scheduler.last_failure(record)
         if failure is None:
             return None
         next_attempt = scheduler.next_attempt(self._records, host, time.time())
@@ -95,6 +103,7 @@ class Orders:
                 self._changed = trio.Event()
                 for host in self._unblocked_hosts():
                     await self._load(host)
+                await self._end_backoffs()
                 now = time.time()
                 loaded = [host for host in self._unblocked_hosts() if host in self._records]
                 plan = scheduler.plan(self._records, loaded, self._running, now)
@@ -131,6 +140,13 @@ class Orders:
             self._block(host, error)
         else:
             self._blocked.pop(host, None)
+
+    async def _end_backoffs(self) -> None:
+        for host in self._to_retry.intersection(self._records) - self._running:
+            self._to_retry.discard(host)
+            record = scheduler.retry_now(self._records[host], time.time())
+            if record != self._records[host]:
+                await self._store_if_possible(host, record)
 
     async def _run_task(self, host: str, task: Task) -> None:
         try:
@@ -176,19 +192,32 @@ class Orders:
             case messages.ValidationPassed():
                 await self._store(host, scheduler.validation_passed(record, now))
             case messages.CertificateIssued(chain):
-                validity, jitter = _validity(host, chain, record), SystemRandom().random()
-                record = scheduler.certificate_issued(record, chain, validity, jitter)
-                await self._store(
-                    host, scheduler.renewal_checked(record, None, scheduler.CHECK_INTERVAL, now)
-                )
+                await self._accept(host, chain)
             case messages.RenewalChecked(suggested, retry_after):
                 await self._store(host, scheduler.renewal_checked(record, suggested, retry_after, now))
             case messages.Failed():
                 await self._fail(host, step)
 
+    async def _accept(self, host: str, chain: str) -> None:
+        """Store the certificate of the order. Give up the order and raise `ClientError` if it is unusable."""
+        record, now = self._records[host], time.time()
+        try:
+            validity = _validity(host, chain, record)
+        except ClientError:
+            await self._store(host, scheduler.certificate_rejected(record, now))
+            raise
+        record = scheduler.certificate_issued(record, chain, validity, SystemRandom().random())
+        await self._store(host, scheduler.renewal_checked(record, None, scheduler.CHECK_INTERVAL, now))
+
     async def _store(self, host: str, record: Record) -> None:
         await trio.to_thread.run_sync(self._storage.save, host, record)
         self._records[host] = record
+
+    async def _store_if_possible(self, host: str, record: Record) -> None:
+        """Use `record` even if it cannot be stored. The start of the last attempt has stored a backoff."""
+        self._records[host] = record
+        with suppress(StorageError):
+            await self._store(host, record)
 
     async def _fail(self, host: str, step: messages.Failed) -> None:
         record, reason = self._records[host], one_line(step.failure.reason)[:MAX_REASON_LENGTH]
@@ -196,11 +225,8 @@ class Orders:
             log.info("no renewal information", extra={"host": host, "reason": reason})
             return
         failure = Failure(step.failure.kind, reason)
-        self._records[host] = record = scheduler.attempt_failed(
-            record, failure, step.retry_after, time.time()
-        )
-        with suppress(StorageError):  # the start of the attempt has stored a backoff
-            await self._store(host, record)
+        record = scheduler.attempt_failed(record, failure, step.retry_after, time.time())
+        await self._store_if_possible(host, record)
         self._log_failure(host)
 
     def _block(self, host: str, error: GossipError) -> None:
