@@ -7,7 +7,7 @@ combined files that are served, each with the file from which its certificate ca
 import hashlib
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -75,8 +75,17 @@ class Copies:
             if pair := self.load(name):
                 yield path, origin, pair
 
-    def save_index(self, served: Sequence[Certificate], previous: Iterable[Certificate]) -> None:
-        """Store `served`, and delete the files that have been unused longest. Raise OSError on failure."""
+    def save_index(
+        self,
+        served: Sequence[Certificate],
+        previous: Iterable[Certificate],
+        pinned: Callable[[], Container[Path]],
+    ) -> None:
+        """Store `served`, and delete the files that have been unused longest, unless they are `pinned`.
+
+        Raises:
+            OSError: a file cannot be written or deleted.
+        """
         # Paths are stored as bytes, because a file name need not be UTF-8.
         index = msgspec.json.encode([(os.fsencode(each.source), each.path.name) for each in served])
         if index == (_read(self.directory / INDEX_NAME) or b"[]"):
@@ -88,8 +97,11 @@ class Copies:
                 os.utime(path)  # the modification time of an unused file is the end of its use
         unused = [p for p in self.directory.iterdir() if _COMBINED_NAME.fullmatch(p.name) and p not in in_use]
         unused.sort(key=lambda path: path.stat().st_mtime_ns, reverse=True)
-        for path in unused[MAX_UNUSED_FILES:]:
-            path.unlink()
+        if excess := unused[MAX_UNUSED_FILES:]:
+            needed = pinned()
+            for path in excess:
+                if path not in needed:
+                    path.unlink()
 
     def _write(self, path: Path, content: bytes) -> None:
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,8 +1,11 @@
 """Decides which certificates are ordered and served. Each decision is a pure function of a `Situation`."""
 
+import math
+from collections.abc import Iterable
+
 from msgspec import Struct
 
-from lb.certificates.published import Certificate, CertificateSet, Origin, Trust
+from lb.certificates.published import Certificate, Origin, Trust, covers
 from lb.certificates.selection import keep, select
 from lb.certificates.settings import CertificateSettings
 
@@ -21,28 +24,65 @@ class Situation(Struct, frozen=True, kw_only=True):
 
 def hosts_to_order(situation: Situation) -> tuple[str, ...]:
     """Return the automatic hosts: those for which gossip-lb orders and renews a certificate."""
-    if situation.settings.acme is None:
-        return ()
-    own = (each for each in situation.found if each.origin is Origin.OPERATOR)
-    valid = CertificateSet(tuple(each for each in own if each.is_valid_at(situation.now)))
-    return tuple(host for host in situation.settings.hosts if not valid.covers(host))[:MAX_CERTIFICATES]
+    ordered = _names_of(each for each in situation.previous if each.origin is Origin.ORDERED)
+    in_use = _names_of(situation.previous)
+    hosts = sorted(
+        _hosts_in_need(situation), key=lambda host: (host not in ordered, not covers(in_use, host))
+    )
+    return tuple(sorted(hosts[:MAX_CERTIFICATES]))
 
 
 def certificates_to_serve(situation: Situation) -> tuple[Certificate, ...]:
     """Return the best certificates, each with the names for which it is served."""
-    chosen = best_certificates(situation)
-    in_use = {name for certificate in situation.previous for name in certificate.names}
-    preferred = set(sorted(chosen, key=lambda each: in_use.isdisjoint(each.names))[:MAX_CERTIFICATES])
+    chosen = _best_certificates(situation)
+    if len(chosen) <= MAX_CERTIFICATES:
+        return chosen
+    paths_in_use = {each.path for each in situation.previous}
+    unserved_names = set(_names_of(situation.previous))
+    needed, others = [], []
+    for each in sorted(chosen, key=lambda each: each.path not in paths_in_use):
+        if unserved_names.isdisjoint(each.names):
+            others.append(each)
+        else:
+            needed.append(each)
+        unserved_names.difference_update(each.names)
+    preferred = set((needed + others)[:MAX_CERTIFICATES])
     return tuple(each for each in chosen if each in preferred)
 
 
-def best_certificates(situation: Situation) -> tuple[Certificate, ...]:
+def exceeds_limit(situation: Situation) -> bool:
+    """Return whether `MAX_CERTIFICATES` keeps a certificate from being ordered or served."""
+    return max(len(_hosts_in_need(situation)), len(_best_certificates(situation))) > MAX_CERTIFICATES
+
+
+def next_change(situation: Situation) -> float:
+    """Return when the passing of time alone can next change a decision."""
+    certificates = (*situation.found, *situation.previous)
+    times = (time for each in certificates for time in (each.not_before, each.overdue_at, each.not_after))
+    return min((time for time in times if time >= situation.now), default=math.inf)
+
+
+def _hosts_in_need(situation: Situation) -> tuple[str, ...]:
+    """Return what `hosts_to_order` would return without `MAX_CERTIFICATES`."""
+    if situation.settings.acme is None:
+        return ()
+    own = (each for each in situation.found if each.origin is Origin.OPERATOR)
+    now = situation.now
+    sufficient = _names_of(each for each in own if each.is_trusted_at(now) and now < each.overdue_at)
+    return tuple(host for host in situation.settings.hosts if not covers(sufficient, host))
+
+
+def _best_certificates(situation: Situation) -> tuple[Certificate, ...]:
     """Return what `certificates_to_serve` would return without `MAX_CERTIFICATES`."""
     automatic = frozenset(hosts_to_order(situation))
     found = [each for each in situation.found if _is_wanted(each, automatic)]
     previous = [each for each in situation.previous if _may_be_kept(each, situation, automatic)]
     kept = keep(previous, found, situation.settings.retired_hosts, situation.now)
     return select([*found, *kept], situation.now)
+
+
+def _names_of(certificates: Iterable[Certificate]) -> frozenset[str]:
+    return frozenset(name for certificate in certificates for name in certificate.names)
 
 
 def _is_wanted(certificate: Certificate, automatic: frozenset[str]) -> bool:
@@ -55,6 +95,8 @@ def _may_be_kept(certificate: Certificate, situation: Situation, automatic: froz
     After a change of the authority, an ordered certificate stays until the new authority has issued one. A
     staging certificate does not stay, because clients reject it.
     """
-    if certificate.origin is Origin.OPERATOR or situation.settings.acme is None:
+    if certificate.origin is Origin.OPERATOR:
         return True
-    return certificate.trust is not Trust.STAGING and _is_wanted(certificate, automatic)
+    if certificate.trust is Trust.STAGING:
+        return False
+    return situation.settings.acme is None or _is_wanted(certificate, automatic)

@@ -17,6 +17,8 @@ SUFFIXES = (".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa", ".ecdsa", "
 _ARCHIVES = ("archive", "backup", "old")
 _SUBDIRECTORIES = {"live": "live", "renewal": "live", "certificates": "certificates"}
 """Maps an entry that identifies the top directory of certbot or lego to the directory of the certificates."""
+_CLIENT_ENTRIES = ("accounts", "csr", "keys", "ssl-dhparams.pem")
+"""Entries of that top directory that have files with one of `SUFFIXES`, but no certificate to serve."""
 
 
 class Listing(Struct, frozen=True):
@@ -35,7 +37,9 @@ def list_files(top: Path) -> Listing:
     names = {entry.name for entry in entries}
     inner = next((top / name for marker, name in _SUBDIRECTORIES.items() if marker in names), None)
     if inner is not None:
-        listing.notes.update({entry: f"only {inner} is searched" for entry in entries if entry != inner})
+        for entry in entries:
+            if entry != inner:
+                _skip(entry, inner, listing)
         entries = _list(inner, listing)
     for entry in entries:
         if not os.path.isdir(entry):  # noqa: PTH112 - never raises
@@ -49,6 +53,21 @@ def list_files(top: Path) -> Listing:
             listing.problems[top] = f"there are more than {MAX_ENTRIES} files; some are ignored"
             break
     return listing
+
+
+def _skip(entry: Path, inner: Path, listing: Listing) -> None:
+    """Record that `entry` is not read. That is a problem if the operator may have put a certificate there."""
+    reason = f"only {inner} is searched"
+    if entry.name in (*_ARCHIVES, *_CLIENT_ENTRIES):
+        listing.notes[entry] = reason
+        return
+    files = _list(entry, Listing()) if os.path.isdir(entry) else [entry]  # noqa: PTH112 - never raises
+    if any(path.name.lower().endswith(SUFFIXES) for path in files):
+        listing.problems[entry] = (
+            f"{reason}, as in the directory of certbot or lego: move the certificates there"
+        )
+    else:
+        listing.notes[entry] = reason
 
 
 def _list(directory: Path, listing: Listing) -> list[Path]:

@@ -7,7 +7,7 @@ applier reloads HAProxy. All methods block.
 import hashlib
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from gossip.atomic_file import replace_file
@@ -19,7 +19,8 @@ from lb.certificates.published import Certificate
 CRT_LISTS_NAME = ".lb.crt-lists"
 MAX_CRT_LISTS = 200
 """How many crt-lists are kept. A configuration in the history may still name an older list."""
-MAX_CRT_LIST_BYTES = 32 * 1024 * 1024
+MAX_FILE_BYTES = 64 * 1024 * 1024
+"""Maximum size of a crt-list, and of a configuration that is searched for its list."""
 _CRT_LIST = re.compile(rb"/%s/([0-9a-f]{32})\b" % re.escape(CRT_LISTS_NAME).encode())
 
 
@@ -29,16 +30,35 @@ def list_named_by(config: bytes | None) -> str:
     return match[1].decode() if match else ""
 
 
-class ListFiles:
-    """The crt-lists of the haproxy.cfg in the directory `parent`."""
+def read_config(path: Path) -> bytes:
+    """Return the HAProxy configuration in `path`, or nothing if the file cannot be read."""
+    try:
+        return read_bounded(path, "the configuration", MAX_FILE_BYTES)
+    except ConfigError:
+        return b""
 
-    def __init__(self, parent: Path) -> None:
+
+class ListFiles:
+    """The crt-lists of the haproxy.cfg in the directory `parent`.
+
+    A list that one of the files `configs` names is never deleted. During a freeze, that list can be very old.
+    """
+
+    def __init__(self, parent: Path, configs: Sequence[Path]) -> None:
         self._directory = parent / CRT_LISTS_NAME
+        self._configs = configs
+
+    def pinned_copies(self) -> set[Path]:
+        """Return the combined files without which HAProxy could not load `configs`."""
+        return {path for name in self._pinned_names() for path in self.read(name)}
+
+    def _pinned_names(self) -> set[str]:
+        return {list_named_by(read_config(path)) for path in self._configs}
 
     def read(self, name: str) -> dict[Path, tuple[str, ...]]:
         """Return the entries of the list `name`, or none if the list cannot be read."""
         try:
-            return parse_crt_list(read_bounded(self._directory / name, "the crt-list", MAX_CRT_LIST_BYTES))
+            return parse_crt_list(read_bounded(self._directory / name, "the crt-list", MAX_FILE_BYTES))
         except ConfigError:
             return {}
 
@@ -58,6 +78,8 @@ class ListFiles:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         older = sorted(self._directory.iterdir(), key=os.path.getmtime, reverse=True)
         replace_file(path, content, prefix=".new.", durable=True)
-        for unused in older[MAX_CRT_LISTS:]:
-            if unused != path:
-                unused.unlink()
+        if excess := older[MAX_CRT_LISTS:]:
+            needed = {path.name, *self._pinned_names()}
+            for unused in excess:
+                if unused.name not in needed:
+                    unused.unlink()

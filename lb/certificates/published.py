@@ -1,5 +1,6 @@
 """The immutable values that `lb.certificates.service` publishes. This module does no I/O."""
 
+from collections.abc import Container
 from datetime import UTC, datetime
 from enum import Enum, IntEnum, auto
 from pathlib import Path
@@ -7,6 +8,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from lb.certificates.settings import CertificateSettings
+
+RENEWAL_MARGIN = 1 / 6
+"""The part of its lifetime in which a certificate is overdue. ACME clients renew when a third is left."""
 
 
 class Trust(IntEnum):
@@ -43,10 +47,19 @@ class Certificate(Struct, frozen=True, kw_only=True):
         """Return whether `now` is within the validity period."""
         return self.not_before <= now <= self.not_after
 
+    def is_trusted_at(self, now: float) -> bool:
+        """Return whether nothing suggests that clients reject the certificate at `now`."""
+        return self.trust is Trust.CHAINED and self.is_valid_at(now)
+
+    @property
+    def overdue_at(self) -> float:
+        """The time from which only `RENEWAL_MARGIN` of the lifetime is left."""
+        return self.not_after - (self.not_after - self.not_before) * RENEWAL_MARGIN
+
     def covers(self, host: str) -> bool:
         """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""
         host = host.lower().removesuffix(".")
-        return host in self.names or wildcard_for(host) in self.names
+        return covers(self.names, host)
 
 
 class FailedOrder(Struct, frozen=True):
@@ -92,6 +105,11 @@ class Published(Struct, frozen=True, kw_only=True):
 def format_time(seconds: float) -> str:
     """Format seconds since 1970 for a message."""
     return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M UTC")
+
+
+def covers(names: Container[str], host: str) -> bool:
+    """Return whether `names` has `host`, which is in lower case, or the wildcard for it."""
+    return host in names or wildcard_for(host) in names
 
 
 def wildcard_for(host: str) -> str:

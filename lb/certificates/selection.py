@@ -4,8 +4,7 @@ For each name, the best of the certificates that cover it is served, one for eac
 
 1. A valid certificate is better than one that has expired or is not valid yet.
 2. Then the certificate that more clients trust is better (`Trust`).
-3. Then a certificate that still has a file is better than a kept one.
-4. Then the certificate that expires last is better.
+3. Then the certificate that expires last is better.
 
 A certificate that loses by rule 1 or 2 is not served for that name, even if its key type is different or its
 name is more exact. The crt-list tells HAProxy the result, so the order of the list does not matter.
@@ -19,7 +18,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from lb.certificates.published import Certificate, FailedOrder, Trust, format_time, wildcard_for
+from lb.certificates.published import Certificate, FailedOrder, Origin, Trust, format_time, wildcard_for
 
 __all__ = ["FailedOrder", "defect", "format_time", "keep", "select"]
 
@@ -45,7 +44,7 @@ def keep(
 
 def select(candidates: Iterable[Certificate], now: float) -> tuple[Certificate, ...]:
     """Return the certificates to serve, each with the names for which it is the best."""
-    ranked = sorted(candidates, key=lambda each: (each.is_kept, -each.not_after, each.source))
+    ranked = sorted(candidates, key=lambda each: (-each.not_after, each.is_kept, each.source))
     by_name = _by_name(ranked)
     names, exceptions = defaultdict(set), defaultdict(list)
     for name, exact in by_name.items():
@@ -70,7 +69,9 @@ def select(candidates: Iterable[Certificate], now: float) -> tuple[Certificate, 
         if names[each.path]
     )
     # The order has no dates in it, so a renewal does not change the certificate for clients without SNI.
-    return tuple(sorted(served, key=lambda each: (not each.is_valid_at(now), -each.trust, each.source)))
+    return tuple(
+        sorted(served, key=lambda each: (not each.is_valid_at(now), -each.trust, each.source, each.is_kept))
+    )
 
 
 def defect(certificate: Certificate, now: float) -> str | None:
@@ -92,8 +93,11 @@ def _quality(certificate: Certificate, now: float) -> tuple[bool, Trust]:
 
 def _replaces(new: Certificate, old: Certificate, now: float) -> bool:
     """Return whether `new` makes `old` unnecessary for the names that both cover."""
-    is_successor = new.key_type == old.key_type or new.source == old.source
-    return is_successor and _quality(new, now) >= _quality(old, now)
+    if _quality(new, now) < _quality(old, now):
+        return False
+    if new.origin is old.origin is Origin.OPERATOR:  # the operator may serve two key types side by side
+        return new.key_type == old.key_type or new.source == old.source
+    return now < new.overdue_at or new.not_after >= old.not_after
 
 
 def _by_name(certificates: Iterable[Certificate]) -> dict[str, list[Certificate]]:

@@ -12,7 +12,7 @@ stores each ordered certificate in a file, so that it reaches HAProxy in the sam
 
 import logging
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from operator import attrgetter
 from pathlib import Path
@@ -51,17 +51,18 @@ Subject = TypeVar("Subject")
 class CertificateService:
     """Finds, orders and publishes the certificates of the haproxy.cfg in `directory`.
 
-    With `scratch`, files are written there instead. The constructor blocks.
+    `configs` are the files that HAProxy may be started with. With `scratch`, files are written there instead
+    of `directory`. The constructor blocks.
 
     Attributes:
         published: the value that is in effect, or None without HTTPS.
     """
 
-    def __init__(self, directory: Path, scratch: Path | None = None) -> None:
+    def __init__(self, directory: Path, scratch: Path | None = None, *, configs: Sequence[Path] = ()) -> None:
         self.published: Published | None = None
         self._directory = directory
-        self._store = CertificateStore(directory, scratch)
-        self._lists = ListFiles(scratch or directory)
+        self._lists = ListFiles(scratch or directory, configs)
+        self._store = CertificateStore(directory, scratch, self._lists.pinned_copies)
         self._challenge_map = (scratch or directory) / CHALLENGE_MAP_NAME
         self._served = self._store.indexed  # of the last published value; they outlast a time without HTTPS
         self._listed: tuple[str, tuple[Certificate, ...]] = "", ()  # the name and content of one crt-list

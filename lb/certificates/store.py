@@ -14,7 +14,7 @@ Every file that is not served appears in the result with a reason.
 
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,9 +22,10 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError, os_reason
 from gossip.safe_read import read_bounded
+from lb.certificates import decisions
 from lb.certificates.automatic.storage import Storage
 from lb.certificates.copies import Copies
-from lb.certificates.decisions import Situation, best_certificates, certificates_to_serve, hosts_to_order
+from lb.certificates.decisions import Situation, certificates_to_serve, exceeds_limit, hosts_to_order
 from lb.certificates.layouts import Listing, list_files
 from lb.certificates.pairing import Inventory, pair_up
 from lb.certificates.pem import KeyPair
@@ -47,11 +48,16 @@ class Scan(NamedTuple):
 class CertificateStore:
     """The certificates of the haproxy.cfg in `directory`. With `scratch`, the copies are written there.
 
+    `pinned` returns the copies that must not be deleted, however long they have been unused.
+
     Attributes:
         indexed: the certificates that the next run keeps. At first, those that the previous run has served.
     """
 
-    def __init__(self, directory: Path, scratch: Path | None = None) -> None:
+    def __init__(
+        self, directory: Path, scratch: Path | None = None, pinned: Callable[[], Container[Path]] = tuple
+    ) -> None:
+        self._pinned = pinned
         self._directory = directory
         self.copies = Copies((scratch or directory) / CERTIFICATES_NAME)
         self._lock = threading.Lock()
@@ -83,9 +89,11 @@ class CertificateStore:
                     inventory.problems[Path(certificate.source)] = "the certificate cannot be copied"
                 situation = replace(situation, found=tuple(each for each in found if each not in uncopied))
                 served = certificates_to_serve(situation)
-            if len(served) < len(best_certificates(situation)):
+            if exceeds_limit(situation):
                 directory = settings.source or self.copies.directory
-                inventory.problems[directory] = f"there are more than {len(served)} certificates"
+                inventory.problems[directory] = (
+                    f"there are more than {decisions.MAX_CERTIFICATES} certificates"
+                )
             if save:
                 self._pairs = {each.path: pairs[each.path] for each in served}
                 self._save(served, inventory)
@@ -122,7 +130,7 @@ class CertificateStore:
 
     def _save(self, served: tuple[Certificate, ...], inventory: Inventory) -> None:
         try:
-            self.copies.save_index(served, self.indexed)
+            self.copies.save_index(served, self.indexed, self._pinned)
             self.indexed = served
         except OSError as error:
             self._note_write_error(inventory, error)
@@ -163,8 +171,7 @@ def _explain(served: Sequence[Certificate], situation: Situation, inventory: Inv
             problems[source] = problem
     for certificate in (each for each in served if each.is_kept):
         source = Path(certificate.source)
-        cause = "the new certificate lacks a name" if source in inventory.pairs else "the file is not found"
-        cause = problems.get(source) or unused.pop(source, cause)
+        cause = problems.get(source) or unused.pop(source, _why_kept(certificate, situation, inventory))
         problems[source] = (
             f"{cause}; the previous certificate stays in use for {', '.join(certificate.names)} until "
             f"{format_time(certificate.not_after)}, unless you add the names to retired_hosts in [lb.https]"
@@ -175,3 +182,13 @@ def _explain(served: Sequence[Certificate], situation: Situation, inventory: Inv
         tuple((str(path), reason) for path, reason in sorted(unused.items())),
         hosts_to_order(situation),
     )
+
+
+def _why_kept(certificate: Certificate, situation: Situation, inventory: Inventory) -> str:
+    if certificate.origin is Origin.ORDERED and situation.settings.acme is None:
+        return "the certificate is not renewed without acme_email"
+    if certificate.origin is Origin.ORDERED:
+        return "the authority has not issued a replacement"
+    if Path(certificate.source) in inventory.pairs:
+        return "the new certificate lacks a name"
+    return "the file is not found"

@@ -8,6 +8,7 @@ from pathlib import Path
 import trio
 from msgspec.structs import replace
 
+from lb.certificates.decisions import next_change
 from lb.certificates.published import CertificateSet, format_time
 from lb.certificates.store import Scan
 from lb.system.file_watch import WatchedFiles, stamps_of
@@ -19,7 +20,7 @@ POLL_INTERVAL = 0.5
 PROBLEM_DELAY = 3.0
 """Seconds for which a problem must last before it is reported."""
 RESCAN_INTERVAL = 60.0
-"""Seconds between scans of unchanged files. Certificates expire, and a failed write may work later."""
+"""Seconds between scans of unchanged files. The clock may be set, and a failed write may work later."""
 
 
 async def watch_files(
@@ -41,7 +42,8 @@ async def watch_files(
             situation, latest = await trio.to_thread.run_sync(scan)
             now = trio.current_time()
             report_at = {each: report_at.get(each, now + PROBLEM_DELAY) for each in latest.problems}
-            deadline = min([now + RESCAN_INTERVAL, *(at for at in report_at.values() if at > now)])
+            delay = min(RESCAN_INTERVAL, next_change(situation) - situation.now)
+            deadline = min([now + delay, *(at for at in report_at.values() if at > now)])
             current = replace(latest, problems=tuple(each for each, at in report_at.items() if at <= now))
             _log_changes(logged, current)
             logged = current

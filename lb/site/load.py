@@ -20,6 +20,7 @@ from lb.embed import with_agent_listeners
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE, configured_servers
+from lb.haproxy.files.config_file import GOOD_NAME
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import environment, files_read_by
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
@@ -89,7 +90,8 @@ def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | Non
 
 def open_certificates(settings: LbConfig, scratch: Path | None = None) -> CertificateService:
     """Return a service that continues from the previous run. With `scratch`, it writes only there."""
-    return CertificateService(settings.target.parent, scratch)
+    target = settings.target
+    return CertificateService(target.parent, scratch, configs=(target, target.with_name(GOOD_NAME)))
 
 
 def find_files(settings: LbConfig, previous: Site | None) -> FileSet:

@@ -12,8 +12,6 @@ from lb.status.model import CertificateReport, Expiry
 DAY = 86_400
 EXPIRY_WARNING = 14 * DAY
 """Seconds before its expiry from which a certificate is a warning. ACME clients renew well before that."""
-SHORT_LIVED_WARNING = 1 / 6
-"""A short-lived certificate is a warning only when less than this fraction of its lifetime is left."""
 
 
 def certificate_warnings(report: CertificateReport) -> list[HealthLine]:
@@ -96,13 +94,11 @@ def _describe_failure(order: FailedOrder) -> str:
 def _expiry(certificate: Certificate, now: float) -> Expiry:
     left = certificate.not_after - now
     days = int(left // DAY)
-    lifetime = certificate.not_after - certificate.not_before
     if left < 0:
         severity, text = Severity.CRITICAL, "has expired"
     else:
-        severity = (
-            Severity.WARNING if left < min(EXPIRY_WARNING, lifetime * SHORT_LIVED_WARNING) else Severity.OK
-        )
+        is_urgent = left < EXPIRY_WARNING and now > certificate.overdue_at  # it may be short-lived
+        severity = Severity.WARNING if is_urgent else Severity.OK
         text = f"expires in {counted(days, 'day') if days else 'less than a day'}"
     return Expiry(certificate.names, duration(certificate.not_after), days, severity, text)
 

@@ -5,12 +5,14 @@ import sys
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 
 from gossip.errors import ConfigError
 from lb.certificates.automatic.scheduler import Issued, Record
 from lb.certificates.automatic.settings import AcmeSettings, public_hosts
 from lb.certificates.automatic.storage import Storage, StorageError
 from lb.certificates.prerequisites import is_on_volume
+from lb.certificates.published import Origin
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.loader import conflict_warnings, load_lb_config
@@ -91,17 +93,80 @@ def test_first_format_is_read_and_a_later_format_is_rejected(storage) -> None:
     assert storage.load(path) == Record()
 
 
-@pytest.mark.parametrize(("days", "automatic_hosts"), [((-1, 5), ()), ((-9, -1), (SHOP,))])
-def test_operators_certificate_replaces_the_ordered_one_while_it_is_valid(
-    storage, days, automatic_hosts
-) -> None:
+OWN_CERTIFICATES = {
+    "trusted": ({"days": (-74, 16)}, False),
+    "overdue": ({"days": (-76, 14)}, True),
+    "expired": ({"days": (-9, -1)}, True),
+    "not valid yet": ({"days": (1, 99)}, True),
+    "self-signed": ({"days": (-1, 3650), "issuer": None}, True),
+    "staging": ({"days": (-1, 99), "issuer": authority("(STAGING) Test", ROOT_CA)}, True),
+}
+"""The options of the operator's certificate, and whether gossip-lb must order another."""
+
+
+def write_own(storage: Storage, content: bytes) -> None:
+    (storage.parent / "own").mkdir(exist_ok=True)
+    (storage.parent / "own/all.pem").write_bytes(content)
+
+
+@pytest.mark.parametrize("name", [SHOP, "*.example.com"])
+@pytest.mark.parametrize("kind", OWN_CERTIFICATES)
+def test_only_a_trusted_certificate_with_time_left_replaces_the_ordered_one(storage, kind, name) -> None:
+    options, is_ordered = OWN_CERTIFICATES[kind]
     store_certificate(storage, SHOP)
     scan(storage, SHOP)
-    (storage.parent / "own").mkdir()
-    (storage.parent / "own/all.pem").write_bytes(issue("*.example.com", days=days).combined)
+    write_own(storage, issue(name, **options).combined)
     found = scan(storage, SHOP)
-    assert found.automatic_hosts == automatic_hosts
-    assert any(SHOP in each.names for each in found.certificates) == bool(automatic_hosts)
+    assert found.automatic_hosts == ((SHOP,) if is_ordered else ())
+    served = [each.origin for each in found.certificates if SHOP in each.names or not is_ordered]
+    assert served == [Origin.ORDERED if is_ordered else Origin.OPERATOR]
+
+
+def test_move_to_an_rsa_certificate_ends_the_ordered_one(storage) -> None:
+    store_certificate(storage, SHOP)
+    scan(storage, SHOP)
+    (problem,) = scan_after_restart(storage.parent, source=storage.parent / "own").problems
+    assert "is not renewed without acme_email" in problem
+    write_own(storage, issue(SHOP, key=rsa.generate_private_key(65537, 2048)).combined)
+    found = scan_after_restart(storage.parent, source=storage.parent / "own")
+    assert ([each.key_type for each in found.certificates], found.problems) == (["RSA"], ())
+
+
+def test_move_from_an_rsa_certificate_ends_it_with_the_first_order(storage) -> None:
+    write_own(storage, issue(SHOP, key=rsa.generate_private_key(65537, 2048)).combined)
+    scan(storage, SHOP)
+    (storage.parent / "own/all.pem").unlink()
+    assert scan(storage, SHOP).covers(SHOP)
+    store_certificate(storage, SHOP)
+    found = scan(storage, SHOP)
+    assert ([each.key_type for each in found.certificates], found.problems) == (["ECDSA"], ())
+
+
+def test_overdue_file_does_not_replace_the_certificate_of_the_previous_authority(storage) -> None:
+    store_certificate(storage, SHOP)
+    (ordered,) = scan(storage, SHOP).certificates
+    write_own(storage, issue(SHOP, days=(-89, 1)).combined)
+    found = scan(Storage(storage.parent, f"{DIRECTORY}2"), SHOP)
+    assert [each.path for each in found.certificates] == [ordered.path]
+
+
+def test_names_above_the_limit_are_reported_and_displace_no_certificate(storage, monkeypatch) -> None:
+    monkeypatch.setattr("lb.certificates.decisions.MAX_CERTIFICATES", 2)
+    store_certificate(storage, SHOP)
+    scan(storage, SHOP)
+    found = scan(storage, "a.example.com", API, SHOP)
+    assert (found.covers(SHOP), found.automatic_hosts) == (True, ("a.example.com", SHOP))
+    assert "there are more than 2 certificates" in found.problems[0]
+
+
+def test_second_key_type_displaces_no_other_name_at_the_limit(storage, monkeypatch) -> None:
+    monkeypatch.setattr("lb.certificates.decisions.MAX_CERTIFICATES", 2)
+    write_own(storage, issue(API).combined)
+    (storage.parent / "own/shop.pem").write_bytes(issue(SHOP).combined)
+    before = scan(storage).certificates
+    second = issue(API, key=rsa.generate_private_key(65537, 2048))
+    (storage.parent / "own/api.pem").write_bytes(second.combined)
+    assert scan(storage).certificates == before
 
 
 def test_certificate_of_a_removed_route_is_not_served_but_returns_with_the_route(storage) -> None:

@@ -106,6 +106,15 @@ def test_any_level_of_certbots_directory_gives_the_newest_version(source, below)
     assert certificate.path.read_bytes().startswith(CHAIN)
 
 
+@pytest.mark.parametrize("inner", ["live", "certificates"])
+@pytest.mark.parametrize("hidden", ["b.pem", "other/b.crt"])
+def test_certificate_that_the_layout_of_an_acme_client_hides_is_a_problem(source, inner, hidden):
+    write(source, {f"{inner}/a.pem": SHOP.combined, hidden: issue("b.example").combined})
+    write(source, {"ssl-dhparams.pem": b"", "keys/0000_key-certbot.pem": KEY, "notes/README": b""})
+    (problem,) = scan(source).problems
+    assert problem.startswith(f"{source / Path(hidden).parts[0]}: only {source / inner} is searched")
+
+
 def test_certificate_that_loses_is_named_with_the_reason(source):
     losers = {"a.pem": issue(HOST, days=(-1, 3650), issuer=None), "b.pem": issue(HOST, days=(-1, 5))}
     write(source, {name: issued.combined for name, issued in losers.items()})
@@ -284,15 +293,18 @@ async def test_watch_follows_the_validity_periods_of_unchanged_files(source, vir
     change = 600 / DAY
     write(
         source,
-        {"a.pem": issue(HOST, days=(-1, change)).combined, "b.pem": issue(HOST, days=(change, 9)).combined},
+        {
+            "a.pem": issue(HOST, days=(-1, change)).combined,
+            "b.pem": issue(HOST, days=(change + 1 / DAY, 9)).combined,
+        },
     )
     service = open_files(source)
     sets = [service.published.found]
     async with running(service.watch, lambda: sets.append(service.published.found)):
         await trio.sleep(590)
         assert [found.certificates[0].source for found in sets] == [f"{source}/a.pem"]
-        await trio.sleep(100)
-    assert [found.certificates[0].source for found in sets[1:]] == [f"{source}/b.pem"]
+        await trio.sleep(15)
+    assert {found.certificates[0].source for found in sets[1:]} == {f"{source}/b.pem"}
     unused = "certificate file not used"
     assert caplog.messages == [
         "certificate added",
@@ -394,6 +406,23 @@ def test_only_the_oldest_crt_lists_are_deleted(source, monkeypatch):
         lists.append(Path(open_files(source).published.crt_list))
         os.utime(lists[-1], (number, number))
     assert [path.exists() for path in lists] == [False, True, True]
+
+
+@pytest.mark.trio
+async def test_files_that_a_frozen_configuration_names_are_never_deleted(source, virtual_time, monkeypatch):
+    monkeypatch.setattr(list_files, "MAX_CRT_LISTS", 0)
+    monkeypatch.setattr(copies, "MAX_UNUSED_FILES", 0)
+    config, history = source.parent / "haproxy.cfg", []
+    service = CertificateService(source.parent, configs=[config])
+    service.use(service.prepare(CertificateSettings(source=source)))
+    async with running(service.watch, lambda: None):
+        for _ in range(3):
+            write(source, {"a.pem": issue(HOST).combined})
+            await trio.sleep(5)
+            history.append((Path(service.published.crt_list), service.published.found.certificates[0].path))
+            if not config.exists():
+                config.write_bytes(config_of(service))
+    assert [[path.exists() for path in files] for files in history] == [[True] * 2, [False] * 2, [True] * 2]
 
 
 def test_check_names_every_file_and_warns_about_a_missing_intermediate(source):
