@@ -20,10 +20,13 @@ from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.certificates.pairing import pair_up
 from lb.certificates.pem import KeyPair
 from lb.certificates.published import Certificate, Origin
+from lb.certificates.temporary import new_temporary_pair
 
 MAX_UNUSED_FILES = 1000
 """How many replaced combined files are kept, because a recent configuration may still name them."""
 INDEX_NAME = ".index"
+TEMPORARY_NAME = "temporary.pem"
+"""This file is in no index, and `Copies.load` rejects it, so no version takes it for a host's certificate."""
 _COMBINED_NAME = re.compile(r"[0-9a-f]{32}\.pem")
 
 
@@ -54,6 +57,15 @@ class Copies:
         """Write the combined file of `pair`, unless it is intact. Raise OSError if that fails."""
         if not self.has(pair):
             self._write(self.describe(pair).path, pair.pem)
+
+    def temporary(self, hosts: tuple[str, ...]) -> Certificate:
+        """Return the temporary certificate for `hosts`. Raise OSError if its file cannot be created."""
+        path = self.directory / TEMPORARY_NAME
+        pair = pair_up({path: _read(path)}).pairs.get(path)
+        if pair is None:
+            pair = new_temporary_pair()
+            self._write(path, pair.pem)
+        return Certificate(path=path, names=hosts, not_after=pair.not_after, trust=pair.trust)
 
     def load(self, name: str) -> KeyPair | None:
         """Return the content of the combined file `name`, or None if the file is missing or damaged."""

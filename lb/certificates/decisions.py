@@ -1,12 +1,31 @@
-"""Decides which certificates are ordered and served. Each decision is a pure function of a `Situation`."""
+"""Decides which certificates are ordered and served, and which hosts are redirected to HTTPS.
+
+Each decision is a pure function of a `Situation`.
+
+A routed host is *automatic* unless the operator has a trusted certificate for it that is not overdue. An
+automatic host gets an ordered certificate, which `selection` ranks together with the operator's.
+
+A redirect must not break a site that works over HTTP, and a client's next connection may reach any load
+balancer. The redirect of an automatic host therefore *begins* only when every load balancer has a trusted
+certificate. It then *continues* whatever the other load balancers have, unless clients are known to reject
+the ordered certificate of this load balancer.
+"""
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
-from lb.certificates.published import Certificate, Origin, Trust, covers
-from lb.certificates.selection import keep, select
+from lb.certificates.published import (
+    Certificate,
+    DelayedRedirect,
+    Origin,
+    Redirects,
+    Trust,
+    covers,
+    wildcard_for,
+)
+from lb.certificates.selection import best_for, keep, select
 from lb.certificates.settings import CertificateSettings
 
 MAX_CERTIFICATES = 500
@@ -20,6 +39,9 @@ class Situation(Struct, frozen=True, kw_only=True):
     now: float
     found: tuple[Certificate, ...] = ()  # in the operator's directory, and in the records of the orders
     previous: tuple[Certificate, ...] = ()  # served until now, each with all its names
+    redirected: Redirects = Redirects()  # until now
+    # The names for which each other load balancer serves a trusted certificate; None if they are unknown.
+    peers: Mapping[str, frozenset[str]] | None = None
 
 
 def hosts_to_order(situation: Situation) -> tuple[str, ...]:
@@ -50,6 +72,49 @@ def certificates_to_serve(situation: Situation) -> tuple[Certificate, ...]:
     return tuple(each for each in chosen if each in preferred)
 
 
+def temporary_hosts(situation: Situation) -> tuple[str, ...]:
+    """Return the automatic hosts without a certificate. A proxy may forward their validation over HTTPS."""
+    names = _names_of(certificates_to_serve(situation))
+    return tuple(host for host in hosts_to_order(situation) if not covers(names, host))
+
+
+def redirects(situation: Situation) -> Redirects:
+    """Return the hosts to redirect from HTTP to HTTPS."""
+    if not situation.settings.redirect:
+        return Redirects()
+    served = certificates_to_serve(situation)
+    managed = _managed_hosts(situation, served)
+    names = _names_of(served) - managed
+    automatic = {
+        host
+        for host, certificate in best_for(managed, served, situation.now).items()
+        if situation.redirected.covers(host) and not _is_known_to_be_rejected(certificate, situation.now)
+    }
+    if situation.peers is not None:
+        automatic.update(host for host in hosts_to_confirm(situation) if not _missing_peers(situation, host))
+    return Redirects(
+        names=tuple(sorted(names)),
+        exceptions=tuple(sorted(host for host in managed if wildcard_for(host) in names)),
+        automatic=tuple(sorted(automatic)),
+    )
+
+
+def hosts_to_confirm(situation: Situation) -> tuple[str, ...]:
+    """Return the hosts whose redirect begins as soon as the other load balancers are ready."""
+    if not situation.settings.redirect:
+        return ()
+    served = certificates_to_serve(situation)
+    new = (host for host in _managed_hosts(situation, served) if not situation.redirected.covers(host))
+    best = best_for(sorted(new), served, situation.now)
+    return tuple(host for host, certificate in best.items() if certificate.is_trusted_at(situation.now))
+
+
+def delayed_redirects(situation: Situation) -> tuple[DelayedRedirect, ...]:
+    """Return the redirects that wait for another load balancer."""
+    waits = (DelayedRedirect(host, _missing_peers(situation, host)) for host in hosts_to_confirm(situation))
+    return tuple(each for each in waits if each.peers)
+
+
 def exceeds_limit(situation: Situation) -> bool:
     """Return whether `MAX_CERTIFICATES` keeps a certificate from being ordered or served."""
     return max(len(_hosts_in_need(situation)), len(_best_certificates(situation))) > MAX_CERTIFICATES
@@ -60,6 +125,24 @@ def next_change(situation: Situation) -> float:
     certificates = (*situation.found, *situation.previous)
     times = (time for each in certificates for time in (each.not_before, each.overdue_at, each.not_after))
     return min((time for time in times if time >= situation.now), default=math.inf)
+
+
+def _managed_hosts(situation: Situation, served: Iterable[Certificate]) -> frozenset[str]:
+    """Return the automatic hosts, and those that still have an ordered certificate without ``acme_email``."""
+    ordered = _names_of(each for each in served if each.origin is Origin.ORDERED)
+    return ordered.union(hosts_to_order(situation))
+
+
+def _missing_peers(situation: Situation, host: str) -> tuple[str, ...]:
+    return tuple(sorted(peer for peer, names in (situation.peers or {}).items() if not covers(names, host)))
+
+
+def _is_known_to_be_rejected(certificate: Certificate, now: float) -> bool:
+    """Return whether clients reject an ordered certificate. The operator's certificate is their choice."""
+    if certificate.origin is Origin.OPERATOR:
+        return False
+    # Clients may know the issuer of a certificate that comes without a chain.
+    return not certificate.is_valid_at(now) or certificate.trust < Trust.NO_ISSUER
 
 
 def _hosts_in_need(situation: Situation) -> tuple[str, ...]:

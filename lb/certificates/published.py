@@ -71,6 +71,25 @@ class FailedOrder(Struct, frozen=True):
     next_attempt: float
 
 
+class Redirects(Struct, frozen=True, kw_only=True):
+    """The hosts that are redirected from HTTP to HTTPS."""
+
+    names: tuple[str, ...] = ()  # the host names and wildcards of the operator's certificates
+    exceptions: tuple[str, ...] = ()  # hosts under those wildcards to which only `automatic` applies
+    automatic: tuple[str, ...] = ()  # redirected unless the request says that a proxy received it over HTTPS
+
+    def covers(self, host: str) -> bool:
+        """Return whether `host`, which is in lower case, is redirected."""
+        return host in self.automatic or (covers(self.names, host) and host not in self.exceptions)
+
+
+class DelayedRedirect(Struct, frozen=True):
+    """`host` is not redirected yet, because the load balancers `peers` lack a trusted certificate for it."""
+
+    host: str
+    peers: tuple[str, ...]
+
+
 class CertificateSet(Struct, frozen=True):
     """The certificates to serve. Clients that send no name get the first."""
 
@@ -79,6 +98,7 @@ class CertificateSet(Struct, frozen=True):
     unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
     automatic_hosts: tuple[str, ...] = ()  # the hosts whose certificates gossip-lb orders
     failed_orders: tuple[FailedOrder, ...] = ()
+    delayed_redirects: tuple[DelayedRedirect, ...] = ()
 
     def covers(self, host: str) -> bool:
         """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""
@@ -91,6 +111,8 @@ class Published(Struct, frozen=True, kw_only=True):
     settings: CertificateSettings
     directory: Path  # where the certificates come from: the operator's directory, or else that of the orders
     found: CertificateSet
+    redirects: Redirects
+    temporary_hosts: tuple[str, ...]  # they get a self-signed certificate, which is not in `found`
     crt_list: str  # the path of HAProxy's list of certificate files
     thumbprint: str  # of the account of the operator's ACME client; "" if there is none
     account_warning: str
@@ -99,7 +121,8 @@ class Published(Struct, frozen=True, kw_only=True):
     @property
     def names(self) -> tuple[str, ...]:
         """The host names and wildcards in the crt-list."""
-        return tuple(name for certificate in self.found.certificates for name in certificate.names)
+        names = (name for certificate in self.found.certificates for name in certificate.names)
+        return (*names, *self.temporary_hosts)
 
 
 def format_time(seconds: float) -> str:

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from lb.certificates.published import Certificate, FailedOrder, Origin, Trust, format_time, wildcard_for
 
-__all__ = ["FailedOrder", "defect", "format_time", "keep", "select"]
+__all__ = ["FailedOrder", "best_for", "defect", "format_time", "keep", "select"]
 
 
 def keep(
@@ -72,6 +72,15 @@ def select(candidates: Iterable[Certificate], now: float) -> tuple[Certificate, 
     return tuple(
         sorted(served, key=lambda each: (not each.is_valid_at(now), -each.trust, each.source, each.is_kept))
     )
+
+
+def best_for(hosts: Iterable[str], served: Iterable[Certificate], now: float) -> dict[str, Certificate]:
+    """Return the best of the `served` certificates for each of `hosts` that has one."""
+    by_name = _by_name(served)
+    covering = {host: _covering(by_name, host) for host in hosts}
+    return {
+        host: max(among, key=lambda each: _quality(each, now)) for host, among in covering.items() if among
+    }
 
 
 def defect(certificate: Certificate, now: float) -> str | None:

@@ -6,30 +6,32 @@ Settings take effect in two steps, because HAProxy may still reject them:
    value names, and changes nothing that is in use.
 2. `CertificateService.use` makes that value the current one.
 
-`CertificateService.watch` then publishes a new value whenever a file changes. `CertificateService.order`
-stores each ordered certificate in a file, so that it reaches HAProxy in the same way.
+`CertificateService.watch` then publishes a new value whenever a file changes, or the other load balancers
+are ready for a redirect. `CertificateService.order` stores each ordered certificate in a file, so that it
+reaches HAProxy in the same way. The rules are in `decisions`.
 """
 
 import logging
 import math
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
-from operator import attrgetter
 from pathlib import Path
-from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
 
 from gossip.agent.agent import Agent
 from gossip.errors import ConfigError
-from lb.certificates.automatic.orders import Orders
-from lb.certificates.automatic.settings import AcmeSettings
-from lb.certificates.automatic.storage import STORAGE_NAME, Storage
-from lb.certificates.challenges import CHALLENGE_MAP_NAME, ChallengeMap, SharedChallenges, create_map
-from lb.certificates.list_files import ListFiles, list_named_by
+from lb.certificates.automatic.storage import STORAGE_NAME
+from lb.certificates.challenges import CHALLENGE_MAP_NAME, create_map
+from lb.certificates.decisions import delayed_redirects, hosts_to_confirm, redirects, temporary_hosts
+from lb.certificates.list_files import ListFiles, list_named_by, read_config
+from lb.certificates.ordering import Ordering
+from lb.certificates.peers import Questions, answer_peers
 from lb.certificates.prerequisites import check_automatic
-from lb.certificates.published import Certificate, CertificateSet, Published
+from lb.certificates.published import Certificate, CertificateSet, Published, Redirects
 from lb.certificates.settings import CertificateSettings
 from lb.certificates.store import CertificateStore, Scan
 from lb.certificates.thumbprints import Account, account_paths, choose_account
@@ -41,24 +43,28 @@ __all__ = ["CertificateService", "Worker"]
 
 log = logging.getLogger("lb")
 
-JOIN_TIMEOUT = 3.0
-"""Seconds for which the first order waits for the cluster, whose other load balancers need the challenge."""
-JOIN_POLL_INTERVAL = 0.1
-
-Subject = TypeVar("Subject")
+FIRST_QUESTION_DELAY, MAX_QUESTION_DELAY = 1.0, 10.0
+"""Seconds between two questions to the peers while a redirect waits for them. The delay doubles."""
 
 
 class CertificateService:
     """Finds, orders and publishes the certificates of the haproxy.cfg in `directory`.
 
-    `configs` are the files that HAProxy may be started with. With `scratch`, files are written there instead
-    of `directory`. The constructor blocks.
+    `configs` are the files that HAProxy may be started with, and `redirected` are the hosts that they
+    redirect. With `scratch`, files are written there instead of `directory`. The constructor blocks.
 
     Attributes:
         published: the value that is in effect, or None without HTTPS.
     """
 
-    def __init__(self, directory: Path, scratch: Path | None = None, *, configs: Sequence[Path] = ()) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        scratch: Path | None = None,
+        *,
+        configs: Sequence[Path] = (),
+        redirected: Redirects | None = None,
+    ) -> None:
         self.published: Published | None = None
         self._directory = directory
         self._lists = ListFiles(scratch or directory, configs)
@@ -66,10 +72,13 @@ class CertificateService:
         self._challenge_map = (scratch or directory) / CHALLENGE_MAP_NAME
         self._served = self._store.indexed  # of the last published value; they outlast a time without HTTPS
         self._listed: tuple[str, tuple[Certificate, ...]] = "", ()  # the name and content of one crt-list
-        self._orders: Orders | None = None
+        self._redirected = redirected or Redirects()
+        has_map = any(CHALLENGE_MAP_NAME.encode() in read_config(path) for path in configs)
+        self._ordering = Ordering(directory, was_on=has_map)
+        self._questions: Questions | None = None
         self._scan: Scan | None = None  # the last scan with the current settings
         self._is_outdated = trio.Event()  # `published` may need an update
-        self._is_replaced = trio.Event()  # `published` has changed
+        self._watching = trio.CancelScope()  # cancelled when the settings change
 
     def check(self, settings: CertificateSettings) -> tuple[str, ...]:
         """Return the warnings about `settings`, or raise `ConfigError`. This method blocks."""
@@ -83,12 +92,15 @@ class CertificateService:
         """
         if (current := self.published) is not None and current.settings == settings:
             return current
-        return self._complete(self._store.scan(settings, self._served, save=False), choose_account(settings))
+        situation, found = self._store.scan(settings, self._served, save=False)
+        situation = replace(situation, redirected=self._redirected)
+        return self._complete(Scan(situation, found), choose_account(settings))
 
     def use(self, prepared: Published | None) -> None:
         """Put the settings of `prepared` into effect. If they are in effect, the newer value stays."""
         if prepared is None or self.published is None or prepared.settings != self.published.settings:
             self._publish(prepared)
+            self._watching.cancel()
 
     def served_by(self, config: bytes | None) -> CertificateSet | None:
         """Return the certificates of an HAProxy that runs `config`, and the problems; None without HTTPS.
@@ -97,51 +109,65 @@ class CertificateService:
         """
         if self.published is None:
             return None
-        failures = () if self._orders is None else self._orders.failures()
+        failures = self._ordering.failures()
         return replace(self.published.found, certificates=self._listed_in(config), failed_orders=failures)
 
-    async def watch(self, on_change: Callable[[], None]) -> None:
-        """Keep `published` up to date until cancelled, and call `on_change` after each change."""
-        await self._follow(attrgetter("settings"), partial(self._watch, on_change))
+    def retry_orders(self) -> None:
+        """Repeat the failed orders as soon as the authority's limits allow, because of a possible repair."""
+        self._ordering.retry()
 
     async def order(self, agent: Agent, worker: Worker) -> None:
         """Order and renew certificates while the settings ask for that, until cancelled."""
-        await self._follow(attrgetter("settings.acme"), partial(self._order, agent, worker))
+        await self._ordering.run(agent, worker)
 
-    async def _follow(
-        self, subject_of: Callable[[Published], Subject | None], task: Callable[[Subject], Awaitable[None]]
-    ) -> None:
-        """Run `task` for the subject of the published value, if any. Restart it when the subject changes."""
+    async def answer(self, agent: Agent, worker: Worker) -> None:
+        """Answer the other load balancers until cancelled, also without HTTPS. Start this with the agent."""
 
-        def current() -> Subject | None:
-            return None if self.published is None else subject_of(self.published)
+        def trusted_names() -> Iterator[str]:
+            for certificate in self._listed_in(worker.config()):
+                if certificate.is_trusted_at(time.time()):
+                    yield from certificate.names
 
+        await answer_peers(agent, trusted_names, self.retry_orders)
+
+    async def watch(self, on_change: Callable[[], None], agent: Agent | None = None) -> None:
+        """Keep `published` up to date until cancelled, and call `on_change` after each change.
+
+        Without an `agent` that can ask the other load balancers, no automatic host begins to be redirected.
+        """
+        self._questions = None if agent is None else Questions(agent)
         while True:
-            subject = current()
-            async with trio.open_nursery() as nursery:
-                if subject is not None:
-                    nursery.start_soon(task, subject)
-                while current() == subject:
-                    await self._is_replaced.wait()
-                nursery.cancel_scope.cancel()
+            with trio.CancelScope() as self._watching:
+                if self.published is None:
+                    await trio.sleep_forever()
+                else:
+                    await self._watch(on_change, self.published)
 
     def _publish(self, value: Published | None) -> None:
         self.published = value
-        if value is not None:
-            self._served = value.found.certificates
-        self._is_replaced.set()
-        self._is_replaced = trio.Event()
+        if value is None:
+            self._redirected = Redirects()
+            self._ordering.want(None, ())
+        else:
+            self._served, self._redirected = value.found.certificates, value.redirects
+            self._ordering.want(value.settings.acme, value.found.automatic_hosts)
 
     def _complete(self, scan: Scan, account: Account) -> Published:
         """Write the other files that HAProxy needs, and return the value. This method blocks."""
-        settings = scan.situation.settings
-        crt_list = self._lists.write(scan.found.certificates)
+        situation, settings = scan.situation, scan.situation.settings
+        temporary = []
+        if hosts := temporary_hosts(situation):
+            with suppress(OSError):  # the store reports the error when it has a certificate to write
+                temporary.append(self._store.copies.temporary(hosts))
+        crt_list = self._lists.write((*scan.found.certificates, *temporary))
         if settings.acme is not None:
             create_map(self._challenge_map)
         return Published(
             settings=settings,
             directory=settings.source or self._directory / STORAGE_NAME,
-            found=scan.found,
+            found=replace(scan.found, delayed_redirects=delayed_redirects(situation)),
+            redirects=redirects(situation),
+            temporary_hosts=hosts if temporary else (),
             crt_list=str(crt_list),
             thumbprint=account.thumbprint,
             account_warning=account.warning,
@@ -164,25 +190,42 @@ class CertificateService:
             self._listed = name, tuple(listed)
         return self._listed[1]
 
-    async def _watch(self, on_change: Callable[[], None], settings: CertificateSettings) -> None:
-        def scan() -> Scan:
-            return self._store.scan(settings, self._served, save=True)
+    async def _watch(self, on_change: Callable[[], None], first: Published) -> None:
+        """Follow the files and the peers. `use` cancels this method when the settings change."""
 
-        known_problems = () if self.published is None else self.published.found.problems
-        paths = partial(self._store.watched_paths, settings)
-        self._scan, logged = None, ""
+        def scan() -> Scan:
+            return self._store.scan(first.settings, self._served, save=True)
+
+        paths = partial(self._store.watched_paths, first.settings)
+        self._scan, self._is_outdated = None, trio.Event()
+        current, logged, question_delay = first, "", FIRST_QUESTION_DELAY
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(watch_files, paths, scan, known_problems, self._note_scan)
-            nursery.start_soon(self._watch_account, settings)
+            nursery.start_soon(watch_files, paths, scan, first.found.problems, self._note_scan)
+            nursery.start_soon(self._watch_account, first.settings)
             while True:
-                self._is_outdated = trio.Event()
-                error = await self._refresh(on_change)
-                problem = error or (self.published.account_warning if self.published else "")
+                value, error = await self._next_value(current)
+                await trio.lowlevel.checkpoint_if_cancelled()  # the value may be for replaced settings
+                if value.crt_list != current.crt_list:
+                    question_delay = FIRST_QUESTION_DELAY
+                if value != current:
+                    current = value
+                    self._publish(value)
+                    on_change()
+                problem = error or value.account_warning
                 if problem and problem != logged:
                     log.warning("certificate problem", extra={"reason": problem})
-                logged = problem
-                with trio.move_on_after(POLL_INTERVAL if error else math.inf):
+                logged, timeout = problem, POLL_INTERVAL if error else math.inf
+                if self._awaits_peers():
+                    timeout = min(timeout, question_delay)
+                    question_delay = min(2 * question_delay, MAX_QUESTION_DELAY)
+                with trio.move_on_after(timeout):
                     await self._is_outdated.wait()
+                self._is_outdated = trio.Event()
+
+    def _awaits_peers(self) -> bool:
+        if self._scan is None:
+            return False
+        return bool(hosts_to_confirm(replace(self._scan.situation, redirected=self._redirected)))
 
     def _note_scan(self, scan: Scan) -> None:
         self._scan = scan
@@ -195,38 +238,20 @@ class CertificateService:
                 stamps = await files.settled_change(stamps)
                 self._is_outdated.set()
 
-    async def _refresh(self, on_change: Callable[[], None]) -> str:
-        """Publish the result of the last scan, and return an error message or ""."""
-        scan, before, error = self._scan, self.published, ""
-        if scan is None or before is None or before.settings != scan.situation.settings:
-            return ""
+    async def _next_value(self, current: Published) -> tuple[Published, str]:
+        """Return the value for the last scan, and an error message or ""."""
+        if self._scan is None:
+            return current, ""
+        situation, found = replace(self._scan.situation, redirected=current.redirects), self._scan.found
+        if self._questions is not None:
+            situation = replace(situation, peers=await self._questions.ask(hosts_to_confirm(situation)))
         try:
-            account = await trio.to_thread.run_sync(choose_account, before.settings)
+            account, error = await trio.to_thread.run_sync(choose_account, current.settings), ""
         except ConfigError as unreadable:  # renewed certificates must be served nevertheless
             account, error = Account(""), str(unreadable)
         # An account that has disappeared may be back in a moment, and answering for it does no harm.
-        account = Account(account.thumbprint or before.thumbprint, account.warning)
+        account = Account(account.thumbprint or current.thumbprint, account.warning)
         try:
-            value = await trio.to_thread.run_sync(self._complete, scan, account)
+            return await trio.to_thread.run_sync(self._complete, Scan(situation, found), account), error
         except ConfigError as unwritable:
-            return str(unwritable)
-        if self.published is before and value != before:  # `use` may have replaced the value meanwhile
-            self._publish(value)
-            on_change()
-        return error
-
-    async def _order(self, agent: Agent, worker: Worker, acme: AcmeSettings) -> None:
-        challenges = SharedChallenges(agent, ChallengeMap(self._challenge_map, worker))
-        self._orders = orders = Orders(acme, Storage(self._directory, acme.directory_url), challenges)
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(challenges.run)
-                with trio.move_on_after(JOIN_TIMEOUT):
-                    while len(agent.members()) == 1:  # noqa: ASYNC110 - a short, bounded wait
-                        await trio.sleep(JOIN_POLL_INTERVAL)
-                nursery.start_soon(orders.run)
-                while self.published is not None:
-                    orders.want(self.published.found.automatic_hosts)
-                    await self._is_replaced.wait()
-        finally:
-            self._orders = None
+            return current, str(unwritable)

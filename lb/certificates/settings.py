@@ -16,3 +16,4 @@ class CertificateSettings(Struct, frozen=True, kw_only=True):
     thumbprint: str = ""  # of that key, instead of the file
     acme: AcmeSettings | None = None  # None if gossip-lb orders nothing
     hosts: tuple[str, ...] = ()  # the routed host names that an authority can validate
+    redirect: bool = True  # from HTTP to HTTPS

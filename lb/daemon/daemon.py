@@ -147,7 +147,7 @@ class Daemon:
         """
         own = (
             *(self.supervise, self.apply_configs, self.decide, self.monitor_outages, self.cache_peers),
-            *(self.watch_edits, self.watch_certificates, self.order_certificates),
+            *(self.watch_edits, self.watch_certificates, self.order_certificates, self.answer_peers),
             *(self.serve_commands, self._core.traffic.run),
         )
         return await service.run(
@@ -211,16 +211,20 @@ class Daemon:
         await self._haproxy_ready.wait()
         await self._watcher.run()
 
-    async def watch_certificates(self, _agent: Agent) -> None:
+    async def watch_certificates(self, agent: Agent) -> None:
         """Serve renewed and added certificates."""
         await self._haproxy_ready.wait()
         await self._controller.review()  # the balancer needs its first plan
-        await self._core.certificates.watch(self.current.note_certificates)
+        await self._core.certificates.watch(self.current.note_certificates, agent)
 
     async def order_certificates(self, agent: Agent) -> None:
         """Order and renew certificates, with ``acme_email``."""
         await self._haproxy_ready.wait()
         await self._core.certificates.order(agent, self._worker)
+
+    async def answer_peers(self, agent: Agent) -> None:
+        """Tell the other load balancers which certificates HAProxy serves."""
+        await self._core.certificates.answer(agent, self._worker)
 
     def _running_config(self) -> bytes | None:
         running = self._applier.running

@@ -54,7 +54,7 @@ def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateSe
     if config.take_over:
         take_over(file, str(config.sockets.admin), refuse=carried_lines_validator(file, config))
     found = read_from_disk(file)
-    certificates = open_certificates(config)
+    certificates = open_certificates(config, found)
     site = load_site(config, found, settings.agent, service=certificates)
     if lost := lost_frontends(site, found):
         if settings.file is None and (unreadable := why_directory_is_unreadable(os.environ)):

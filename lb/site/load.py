@@ -21,8 +21,9 @@ from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE, configured_servers
 from lb.haproxy.files.config_file import GOOD_NAME
-from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.files.origin import FileOnDisk, FileOrigin
 from lb.haproxy.process.inspection import environment, files_read_by
+from lb.haproxy.render.https import redirects_in
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.takeover.import_settings import Carried
@@ -66,7 +67,7 @@ def load_site(
             files = FileSet()  # a template's servers do not depend on the other files
         generated, warnings = make_renderer(settings, found, files, carried)
         if (wanted := _certificate_settings(settings)) is not None:
-            service = service or open_certificates(settings)
+            service = service or open_certificates(settings, found)
             warnings += service.check(wanted)
             certificates = service.prepare(wanted)
         renderer = generated.with_https(https_of(settings, certificates))
@@ -84,14 +85,19 @@ def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | Non
     if carried is not None:
         settings = replace(settings, take_over=True)
     with TemporaryDirectory() if settings.https_listen else nullcontext() as scratch:
-        service = open_certificates(settings, Path(scratch)) if scratch else None
+        service = open_certificates(settings, found, Path(scratch)) if scratch else None
         yield load_site(settings, found, carried=carried, service=service)
 
 
-def open_certificates(settings: LbConfig, scratch: Path | None = None) -> CertificateService:
+def open_certificates(
+    settings: LbConfig, found: FileOnDisk, scratch: Path | None = None
+) -> CertificateService:
     """Return a service that continues from the previous run. With `scratch`, it writes only there."""
     target = settings.target
-    return CertificateService(target.parent, scratch, configs=(target, target.with_name(GOOD_NAME)))
+    configs = target, target.with_name(GOOD_NAME)
+    latest = found.content if found.origin is FileOrigin.OURS else found.good
+    redirected = redirects_in(latest or b"")
+    return CertificateService(target.parent, scratch, configs=configs, redirected=redirected)
 
 
 def find_files(settings: LbConfig, previous: Site | None) -> FileSet:
@@ -129,6 +135,7 @@ def _certificate_settings(settings: LbConfig) -> CertificateSettings | None:
         thumbprint=https.acme_thumbprint,
         acme=settings.acme,
         hosts=public_hosts(settings.routes),
+        redirect=https.redirect,
     )
 
 

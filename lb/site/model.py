@@ -58,4 +58,5 @@ def https_of(settings: LbConfig, certificates: Published | None) -> Https | None
         certificates.thumbprint,
         certificates.challenge_map,
         certificates.found.automatic_hosts,
+        certificates.redirects,
     )

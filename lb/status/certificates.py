@@ -1,6 +1,7 @@
 """Reports when the certificates expire, and which routed hosts have no certificate. No I/O."""
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Iterator
 
 from gossip.agent.diagnosis.explain import duration
 from gossip.agent.http.exposition import Family, single
@@ -33,7 +34,7 @@ def certificate_report(found: CertificateSet, routes: Iterable[str], now: float)
     """Return the report on `found`. `routes` are written like ``shop.example.com/api``."""
     return CertificateReport(
         tuple(_expiry(each, now) for each in sorted(found.certificates, key=lambda each: each.not_after)),
-        (*map(_describe_failure, found.failed_orders), *found.problems),
+        (*map(_describe_failure, found.failed_orders), *_describe_delays(found), *found.problems),
         uncovered_hosts(found, routes),
     )
 
@@ -86,9 +87,34 @@ def certificate_metrics(found: CertificateSet, report: CertificateReport) -> lis
     ]
 
 
+def proxy_advice(variable: str) -> str:
+    """Return the advice for HAProxy's response to ``get var``, which may name a proxy that ends TLS.
+
+    This is not a warning, because any client can send the header.
+    """
+    address = re.search(r"value=<([0-9a-f.:]+)>", variable)
+    if address is None:
+        return ""
+    return (
+        f"{address[1]} has sent 'X-Forwarded-Proto: https', and HAProxy has replaced that header: "
+        "if this is your CDN or proxy, add its network to trusted_proxies"
+    )
+
+
 def _describe_failure(order: FailedOrder) -> str:
     next_attempt = format_time(order.next_attempt)
     return f"cannot order a certificate for {order.host}: {order.reason}; next attempt at {next_attempt}"
+
+
+def _describe_delays(found: CertificateSet) -> Iterator[str]:
+    hosts: dict[tuple[str, ...], list[str]] = {}
+    for each in found.delayed_redirects:
+        hosts.setdefault(each.peers, []).append(each.host)
+    for peers, names in hosts.items():
+        yield (
+            f"the redirect to HTTPS for {', '.join(names)} waits for a trusted certificate at "
+            f"{', '.join(peers)}: set acme_email there, or read 'gossip-lb status' there"
+        )
 
 
 def _expiry(certificate: Certificate, now: float) -> Expiry:

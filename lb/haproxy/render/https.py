@@ -5,7 +5,7 @@ the certificates and the ACME account. `lb.certificates.service` finds those.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
 
 from msgspec import Struct
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from gossip.host_port import MAX_PORT
 from gossip.settings.setting import Implied
+from lb.certificates.published import Redirects
 from lb.haproxy.render.routes import REQUEST_HOST
 from lb.haproxy.render.values import acl_lines, check_bind, check_path
 
@@ -29,6 +30,16 @@ _HSTS_MAX_AGE = re.compile(r"([0-9]{1,9})([smhd])")
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _RETIRED_HOST = re.compile(r"(\*\.)?[a-z0-9_.:-]{1,253}")
 _CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
+_SAYS_HTTPS = "{ req.hdr(x-forwarded-proto) -i https }"
+_SENT_HTTPS_VARIABLE = "txn.lb_sent_https"
+_SENT_HTTPS = f"{{ var({_SENT_HTTPS_VARIABLE}) -m found }}"
+"""Whether `_SAYS_HTTPS` was true before `forwarding_rules` replaced the header."""
+UNLISTED_PROXY_VARIABLE = "proc.lb_unlisted_proxy"
+"""The last peer whose ``X-Forwarded-Proto: https`` for an automatic host was replaced."""
+_OWN_ACL = f"has_certificate {REQUEST_HOST} -m str"
+_WILDCARD_ACL = f"has_certificate {REQUEST_HOST},field(2,.,0) -m str"
+_EXCEPTION_ACL = f"wildcard_exception {REQUEST_HOST} -m str"
+_AUTOMATIC_ACL = f"automatic_redirect {REQUEST_HOST} -m str"
 
 
 class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -96,6 +107,7 @@ class Https(Struct, frozen=True):
     thumbprint: str = ""  # of the ACME account; "" if there is no account
     challenge_map: str = ""  # the path of the map from tokens to responses; "" without automatic certificates
     automatic_hosts: tuple[str, ...] = ()  # the host names whose certificates gossip-lb orders
+    redirects: Redirects = Redirects()
 
     def __post_init__(self) -> None:
         """Validate the values that were found on disk."""
@@ -114,6 +126,11 @@ class Https(Struct, frozen=True):
         # The operator's options come last, so that they override ours.
         listen = (each.partition(" ") for each in self.settings.listen)
         return tuple(f"{address} {options} {extra}".rstrip() for address, _, extra in listen)
+
+    def early_rules(self) -> Iterator[str]:
+        """Yield the lines that precede `forwarding_rules`."""
+        if self.automatic_hosts or self.redirects.automatic:
+            yield f"http-request set-var({_SENT_HTTPS_VARIABLE}) bool(true) if {_SAYS_HTTPS}"
 
     def rules(self) -> Iterator[str]:
         """Yield the lines for ACME challenges, HSTS and the redirect. They follow `forwarding_rules`."""
@@ -141,28 +158,54 @@ class Https(Struct, frozen=True):
                 f'{respond} lf-string "%[path,field(-1,/)].{self.thumbprint}" '
                 f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
             )
-        if hosts := [host for host in self.automatic_hosts if _CERTIFICATE_NAME.fullmatch(host)]:
+        if hosts := _safe_names(self.automatic_hosts):
             # An application that received these requests could get a certificate for the host.
             yield from acl_lines(f"automatic_host {REQUEST_HOST} -m str", hosts)
             yield f"http-request return status 404 if {{ {is_challenge} }} automatic_host"
+            was_replaced = f"{_SENT_HTTPS} !{_SAYS_HTTPS}"
+            yield f"http-request set-var({UNLISTED_PROXY_VARIABLE}) src if {was_replaced} automatic_host"
 
     def _redirect_rules(self) -> Iterator[str]:
-        # Only a host with a certificate is redirected. Any other host would get a certificate error.
-        names = sorted({name for name in self.names if _CERTIFICATE_NAME.fullmatch(name)})
-        if not names:
-            return
-        parents = [name.removeprefix("*.") for name in names if name.startswith("*.")]
-        yield from acl_lines(f"has_certificate {REQUEST_HOST} -m str", (n for n in names if n[0] != "*"))
-        yield from acl_lines(f"has_certificate {REQUEST_HOST},field(2,.,0) -m str", parents)
+        if names := _safe_names(self.redirects.names):
+            exceptions = _safe_names(self.redirects.exceptions)
+            yield from acl_lines(_OWN_ACL, (name for name in names if name[0] != "*"))
+            yield from acl_lines(_WILDCARD_ACL, (name.removeprefix("*.") for name in names if name[0] == "*"))
+            yield from acl_lines(_EXCEPTION_ACL, exceptions)
+            hosts = "has_certificate !wildcard_exception" if exceptions else "has_certificate"
+            # The header also shows when a trusted proxy has received the request over HTTPS.
+            yield self._redirect(hosts, unless=_SAYS_HTTPS)
+        if automatic := _safe_names(self.redirects.automatic):
+            yield from acl_lines(_AUTOMATIC_ACL, automatic)
+            # Behind a proxy that is not listed as trusted, the site would redirect to itself.
+            yield self._redirect("automatic_redirect", unless=_SENT_HTTPS)
+
+    def _redirect(self, hosts: str, unless: str) -> str:
         first_address = self.settings.listen[0].split()[0]
         port = self.settings.redirect_port or int(first_address.rpartition(":")[2])
         suffix = "" if port == HTTPS_PORT else f":{port}"
-        # The header also shows when a trusted proxy has received the request over HTTPS.
-        yield (
+        return (
             f"http-request redirect location https://%[{REQUEST_HOST}]{suffix}%[pathq] code 308 "
-            "if has_certificate !{ ssl_fc } !{ req.hdr(x-forwarded-proto) -i https } "
-            f"{{ path_beg / }} !{{ path_beg {_CHALLENGES} }}"
+            f"if {hosts} !{{ ssl_fc }} !{unless} {{ path_beg / }} !{{ path_beg {_CHALLENGES} }}"
         )
+
+
+def redirects_in(config: bytes) -> Redirects:
+    """Return the hosts that a generated haproxy.cfg redirects. That file is the only record of them."""
+
+    def patterns(acl: str) -> tuple[str, ...]:
+        lines = re.findall(rb"^[ \t]*acl %s (.*)$" % re.escape(acl).encode(), config, re.MULTILINE)
+        return tuple(b" ".join(lines).decode(errors="replace").split())
+
+    wildcards = (f"*.{parent}" for parent in patterns(_WILDCARD_ACL))
+    return Redirects(
+        names=(*patterns(_OWN_ACL), *wildcards),
+        exceptions=patterns(_EXCEPTION_ACL),
+        automatic=patterns(_AUTOMATIC_ACL),
+    )
+
+
+def _safe_names(names: Iterable[str]) -> list[str]:
+    return sorted({name for name in names if _CERTIFICATE_NAME.fullmatch(name)})
 
 
 def forwarding_rules(
@@ -195,6 +238,9 @@ def is_https_line(line: str) -> bool:
         " crt-list ",
         " has_certificate ",
         " automatic_host ",
+        " automatic_redirect ",
+        " wildcard_exception ",
+        _SENT_HTTPS_VARIABLE,
         "acme-challenge/",
         "X-Forwarded-",
         _HSTS_HEADER,

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from gossip.errors import ConfigError
-from lb.certificates.automatic.scheduler import Issued, Record
+from lb.certificates.automatic.scheduler import Record
 from lb.certificates.automatic.settings import AcmeSettings, public_hosts
 from lb.certificates.automatic.storage import Storage, StorageError
 from lb.certificates.prerequisites import is_on_volume
@@ -17,19 +17,12 @@ from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.loader import conflict_warnings, load_lb_config
 from lb.site.load import load_site
-from tests.integration.lb.certificates.harness import scan_after_restart
+from tests.integration.lb.certificates.harness import scan_after_restart, store_certificate
 from tests.support.certificates import ROOT_CA, authority, issue
 
 SHOP, API = "shop.example.com", "api.example.com"
 DIRECTORY = "https://ca.invalid/dir"
 TMPFS = "2 1 0:2 / /run rw - tmpfs tmpfs rw\n"
-
-
-def store_certificate(storage: Storage, host: str, **options) -> None:
-    made = issue(host, **options)
-    key = made.combined.removeprefix(made.chain).decode()
-    times = dict.fromkeys(("not_before", "not_after", "ordered_at", "renew_at", "check_at"), 0.0)
-    storage.save(host, Record(certificate=Issued(chain=made.chain.decode(), key=key, **times)))
 
 
 def scan(storage: Storage, *hosts: str):

@@ -117,6 +117,22 @@ def test_reload_right_after_the_start_keeps_the_certificates(host):
     assert service.prepare(mistyped).crt_list == service.published.crt_list
 
 
+def test_temporary_certificate_outlasts_a_restart_and_is_replaced_if_it_is_damaged(host):
+    crt_list = Path(automatic_files(host).published.crt_list)
+    temporary, name = crt_list.read_text().split()
+    content = Path(temporary).read_bytes()
+    restarted = automatic_files(host)
+    assert (name, restarted.published.crt_list, Path(temporary).read_bytes()) == (
+        SHOP,
+        str(crt_list),
+        content,
+    )
+    assert served(restarted, config_of(restarted)) == []
+    Path(temporary).write_bytes(content[:-40])
+    automatic_files(host)
+    assert Path(temporary).read_bytes().endswith(b"-----END PRIVATE KEY-----\n")
+
+
 def test_served_certificates_are_those_of_the_running_configuration(host):
     old_source = Path(host.write("certs/a.pem", BOTH))
     old = config_of(open_files(host))

@@ -30,7 +30,7 @@ A, B, C, D = (f"{letter * 22}.{'k' * 43}" for letter in "abcd")
 def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(challenges, "PEER_TIMEOUT", math.inf)
     monkeypatch.setattr(challenges, "READY_TIMEOUT", math.inf)
-    monkeypatch.setattr("lb.certificates.service.JOIN_TIMEOUT", math.inf)
+    monkeypatch.setattr("lb.certificates.ordering.JOIN_TIMEOUT", math.inf)
 
 
 def acme(**https: object) -> dict[str, object]:
@@ -47,7 +47,7 @@ def challenges_of(scene: Balanced) -> SharedChallenges:
 
 def is_listening(scene: Balanced) -> bool:
     """Return whether the load balancer handles the challenge queries that arrive from now on."""
-    return scene.balancer._core.certificates._orders is not None
+    return scene.balancer._core.certificates._ordering._orders is not None
 
 
 async def answered(site: HAProxySite) -> list[str]:

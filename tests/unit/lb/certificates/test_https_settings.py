@@ -3,11 +3,18 @@
 import pytest
 
 from gossip.errors import ConfigError
+from lb.certificates.published import Redirects
 from lb.haproxy.render.https import Https, HttpsSettings, is_https_line
+
+NAMES = ("a.example",)
 
 
 def rules(**settings) -> list[str]:
-    return list(Https(HttpsSettings(certificates="/c", **settings), "/list", ("a.example",)).rules())
+    return list(
+        Https(
+            HttpsSettings(certificates="/c", **settings), "/list", NAMES, redirects=Redirects(names=NAMES)
+        ).rules()
+    )
 
 
 @pytest.mark.parametrize(
@@ -26,7 +33,12 @@ def test_hsts_is_sent_only_over_https(settings, policy):
 
 
 def test_listen_takes_bind_options():
-    https = Https(HttpsSettings(certificates="/c", listen=(":8443 accept-proxy",)), "/list", ("a.example",))
+    https = Https(
+        HttpsSettings(certificates="/c", listen=(":8443 accept-proxy",)),
+        "/list",
+        NAMES,
+        redirects=Redirects(names=NAMES),
+    )
     assert https.binds == (":8443 ssl crt-list /list alpn h2,http/1.1 accept-proxy",)
     assert ":8443%[pathq] code 308" in list(https.rules())[-1]
 

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
+from lb.certificates.published import Redirects
 from lb.haproxy.config.pages import page_arguments
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import Https, HttpsSettings
@@ -26,11 +27,12 @@ ROUTES = {"*.example": "blog", "*.shop.example": "web", "shop.example": "web", "
 
 def render() -> str:
     https = HttpsSettings(certificates="/certs", hsts_max_age="365d", hsts_include_subdomains=True)
+    names = ("shop.example", "*.shop.example", "not a host")
     config = RenderConfig(
         frontends=(Frontend(), Frontend("api", ("10.0.0.1:81",), "api")),
         routes=parse_routes(ROUTES, BACKENDS),
         backend=BACKENDS,
-        https=Https(settings=https, crt_list="/list", names=("shop.example", "*.shop.example", "not a host")),
+        https=Https(https, "/list", names, redirects=Redirects(names=names)),
         trusted_proxies=("10.1.0.0/16",),
         proxy_protocol_from=("10.2.0.0/16",),
         error_page_503="/503.html",

@@ -1,9 +1,12 @@
 """The rules that answer ACME challenges, and the HTTPS defaults of the image."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from lb.haproxy.render.https import Https, HttpsSettings
+from lb.certificates.published import Redirects
+from lb.haproxy.render.https import Https, HttpsSettings, is_https_line, redirects_in
 from lb.haproxy.render.renderer import RenderConfig, Renderer
 from tests.unit.lb.render.sample_configs import plan
 
@@ -18,6 +21,19 @@ def test_only_the_map_answers_the_challenges_of_an_automatic_host():
     )
     assert "a.example" in text
     assert "bad name" not in text
+
+
+HOSTS = ("a.example", "b.example", "a.org")
+hosts = st.lists(st.sampled_from(HOSTS), unique=True).map(tuple)
+names = st.lists(st.sampled_from((*HOSTS, "*.example")), unique=True).map(tuple)
+
+
+@given(st.builds(Redirects, names=names, exceptions=hosts, automatic=hosts))
+def test_redirects_are_read_back_from_the_configuration(redirects):
+    https = Https(SETTINGS, "/list", automatic_hosts=HOSTS, redirects=redirects)
+    found = redirects_in(Renderer(RenderConfig()).with_https(https).render(plan("a", backend="web")))
+    assert [found.covers(host) for host in HOSTS] == [redirects.covers(host) for host in HOSTS]
+    assert all(map(is_https_line, (*https.early_rules(), *https.rules())))
 
 
 def test_map_with_a_comma_in_its_path_is_rejected():

@@ -8,6 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
+from lb.certificates.published import Redirects
 from lb.haproxy.config.bind import Listener
 from lb.haproxy.config.ipv6 import why_no_ipv6
 from lb.haproxy.config.pages import MAX_PAGE_BYTES, page_arguments
@@ -51,7 +52,9 @@ def load(tmp_path: Path, text: str) -> LbConfig:
 
 
 def render(config: LbConfig, names: tuple[str, ...] = ("a.example",), template: str | None = None) -> bytes:
-    https = Https(config.https, "/list", names, config.https.acme_thumbprint)
+    https = Https(
+        config.https, "/list", names, config.https.acme_thumbprint, redirects=Redirects(names=names)
+    )
     renderer = Renderer(config.render, template).with_https(https if config.https.certificates else None)
     return renderer.render(sample(config.plan()))
 
