@@ -110,7 +110,10 @@ def _note_settings(path: Path, acme: AcmeSettings) -> bool:
 
     The digest is stored because the variables of a container can change only with a restart.
     """
-    digest, stored = hashlib.sha256(msgspec.json.encode(acme)).hexdigest().encode(), None
+    given = [
+        value for value in msgspec.structs.astuple(acme) if value
+    ]  # a later version may have more fields
+    digest, stored = hashlib.sha256(msgspec.json.encode(given)).hexdigest().encode(), None
     with suppress(ConfigError):
         stored = read_bounded(path, "the file")
     if stored == digest:

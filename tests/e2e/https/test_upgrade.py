@@ -52,6 +52,7 @@ def test_upgrade_orders_nothing_keeps_the_redirect_and_works_beside_the_old_vers
     options = f"-sS --cacert {authority.root} --connect-to ::{hosts[0].address}: --rate 20/s -o /dev/null"
     for scheme in ("http", "https"):
         requests = f"--http1.1 -H Connection:close '{scheme}://{SHOP}/?[1-6000]'"
+        (old.host.directory / f"{scheme}.log").touch()
         old.host.start(scheme, f"stdbuf -oL curl {options} -w '%{{http_code}}\\n' {requests}")
         eventually(lambda scheme=scheme: old.host.log(scheme))
     upgraded.kill()
