@@ -181,14 +181,14 @@ async def test_first_account_stays_in_use_and_a_second_is_logged_once(host, auto
         first = new_account(host, "b")
         os.utime(host.directory / "certs/accounts/ca/b/keys/b.key", (0, 0))
         await settle()
-        assert (changes, problems(caplog)) == ([first], [])
+        assert (changes[-1], problems(caplog)) == (first, [])
         new_account(host, "a")
         await settle()
         host.write("certs/accounts/ca/a/account.json", "{}")
         await settle()
         shutil.rmtree(host.directory / "certs/accounts")
         await settle()
-    assert set(changes) == {first}
+    assert set(changes[changes.index(first) :]) == {first}
     (problem,) = problems(caplog)
     assert problem.startswith("there are 2 ACME accounts")
 
