@@ -100,7 +100,7 @@ peers:  ## the real programs that the tests talk to; no service is installed
 
 system-peers: peers
 	@$(INSTALL) strace patchelf iproute2 iptables debootstrap curl openssl lego pebble python3-certbot
-	@$(UNPACK) certbot keepalived
+	@$(UNPACK) caddy certbot keepalived
 	@command -v redis-server >/dev/null || $(UNPACK) redis-tools redis-server
 	@{ docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
 	@[ -x .peers/podman/bin/podman ] || ! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/.peers/podman -c conda-forge podman

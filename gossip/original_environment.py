@@ -11,6 +11,8 @@ import os
 HIDDEN_PREFIX = "_GOSSIP_HIDDEN_"
 LAUNCHER_VARIABLE = "_GOSSIP_LAUNCHER"
 """The path of the launcher, if the launcher started this process."""
+UNSHARED_SECRETS = ("GOSSIP_LB_ACME_EAB_KEY",)
+"""Variables that a daemon's children do not get. A child might print them, as HAProxy's ``show env`` does."""
 
 
 def original_environment() -> dict[str, str]:
@@ -31,6 +33,11 @@ def original_environment() -> dict[str, str]:
 def current_environment() -> dict[str, str]:
     """Return `os.environ`, including this program's own changes, without the launcher's changes."""
     return _restored(dict(os.environ))
+
+
+def without_secrets(variables: dict[str, str]) -> dict[str, str]:
+    """Return `variables` without `UNSHARED_SECRETS`."""
+    return {name: value for name, value in variables.items() if name not in UNSHARED_SECRETS}
 
 
 def _restored(variables: dict[str, str]) -> dict[str, str]:

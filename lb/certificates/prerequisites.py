@@ -7,6 +7,7 @@ from pathlib import Path
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded
+from lb.certificates.automatic.account import check_account
 from lb.certificates.settings import CertificateSettings
 
 MAX_CA_FILE_BYTES = 4 * 1024 * 1024
@@ -29,6 +30,7 @@ def check_automatic(settings: CertificateSettings, directory: Path) -> Iterator[
         roots = read_bounded(Path(path), "acme_ca_file", MAX_CA_FILE_BYTES)
         if b"CERTIFICATE-----" not in roots:
             raise ConfigError(f"acme_ca_file {path} has no certificate: name a PEM file with the root")
+    yield from check_account(settings.acme)
     if not settings.hosts:
         yield "acme_email orders nothing, because no route has a public host name such as shop.example.com"
     if IS_IN_IMAGE and not is_on_volume(directory, _MOUNTS.read_text(errors="replace")):

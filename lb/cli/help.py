@@ -46,7 +46,7 @@ _TRAFFIC_OPTIONS: OptionGroups = {
         "health_check",
         "max_unavailable",
         "trusted_proxies",
-        *("acme_email", "acme_directory", "acme_ca_file"),
+        *("acme_email", "acme_directory", "acme_ca_file", "acme_eab_kid", "acme_eab_key_file"),
         "stats_bind",
     ),
     "haproxy.cfg": ("config_path", "template", "take_over", "on_foreign_edit", "validate_command"),

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import trio
 
+from gossip.original_environment import without_secrets
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.failover import watchdog
 
@@ -30,7 +31,7 @@ class WatchdogProcess:
             self._process = await trio.lowlevel.open_process(
                 [sys.executable, "-BPS", "-m", watchdog.__name__],
                 stdin=subprocess.PIPE,
-                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+                env={**without_secrets(dict(os.environ)), "PYTHONPATH": os.pathsep.join(sys.path)},
                 start_new_session=True,  # it must survive a signal to gossip-lb's process group
             )
         assert self._process.stdin is not None, "the watchdog has no pipe"

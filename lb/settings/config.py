@@ -16,7 +16,7 @@ from gossip.errors import ConfigError
 from gossip.safe_read import read_bounded, read_text
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Implied, Setting, Words
-from lb.certificates.automatic.settings import LETS_ENCRYPT, AcmeSettings, parse_directory_url, parse_email
+from lb.certificates.automatic.settings import LETS_ENCRYPT, AcmeSettings
 from lb.haproxy.api.client import Sockets
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
@@ -43,6 +43,7 @@ from lb.peers.cache import PEER_CACHE_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.policy.validation import parse_networks
+from lb.settings import acme_fields
 from lb.settings.locations import Location
 
 SETTLE = SettleConfig()
@@ -369,38 +370,12 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             default="RFC 1918, fc00::/7",
         ),
     ] = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")
-    acme_email: Annotated[
-        str,
-        Setting(
-            "Order a certificate for each routed host name, and accept the certificate authority's terms.",
-            "--acme-email",
-            "ADDRESS",
-            default="off",
-            is_live=True,
-            parse=parse_email,
-        ),
-    ] = ""
-    acme_directory: Annotated[
-        str,
-        Setting(
-            "ACME directory of the certificate authority.",
-            "--acme-directory",
-            "URL",
-            default="Let's Encrypt",
-            is_live=True,
-            parse=parse_directory_url,
-        ),
-    ] = LETS_ENCRYPT
-    acme_ca_file: Annotated[
-        str,
-        Setting(
-            "PEM file with the roots that verify `acme_directory`.",
-            "--acme-ca-file",
-            "FILE",
-            default="the public roots",
-            is_live=True,
-        ),
-    ] = ""
+    acme_email: acme_fields.Email = ""
+    acme_directory: acme_fields.Directory = LETS_ENCRYPT
+    acme_ca_file: acme_fields.CaFile = ""
+    acme_eab_kid: acme_fields.EabKid = ""
+    acme_eab_key_file: acme_fields.EabKeyFile = ""
+    acme_eab_key: acme_fields.EabKey = ""
     https: Annotated[
         HttpsSettings,
         Setting(
@@ -464,8 +439,15 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     @property
     def acme(self) -> AcmeSettings | None:
         """The settings of automatic certificates, or None if they are off."""
-        return (
-            AcmeSettings(self.acme_email, self.acme_directory, self.acme_ca_file) if self.acme_email else None
+        if not self.acme_email:
+            return None
+        return AcmeSettings(
+            self.acme_email,
+            self.acme_directory,
+            self.acme_ca_file,
+            eab_kid=self.acme_eab_kid,
+            eab_key_file=self.acme_eab_key_file,
+            eab_key=self.acme_eab_key,
         )
 
     @property

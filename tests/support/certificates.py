@@ -49,15 +49,17 @@ class Issued(NamedTuple):
 
 
 def _sign(name: str, key, issuer: Authority | None, days, extensions) -> x509.Certificate:
+    """Return a certificate for `key`. With an `issuer`, the public key is enough."""
+    public_key = key.public_key() if hasattr(key, "public_key") else key
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     issuer_name, issuer_key = (issuer.certificate.subject, issuer.key) if issuer else (subject, key)
     start, end = (datetime.fromtimestamp(time.time() + day * DAY, UTC) for day in days)
     builder = x509.CertificateBuilder(
-        issuer_name, subject, key.public_key(), x509.random_serial_number(), start, end
+        issuer_name, subject, public_key, x509.random_serial_number(), start, end
     )
     # Since Python 3.13, the default context rejects a chain without key identifiers and key usage.
     for extension in (
-        x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+        x509.SubjectKeyIdentifier.from_public_key(public_key),
         x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()),
         *extensions,
     ):
@@ -97,6 +99,12 @@ def issue(
         issuer.chain if issuer else b"",
         key.private_bytes(_PEM, form, serialization.NoEncryption()),
     )
+
+
+def certify(name: str, public_key) -> bytes:
+    """Return the leaf that `INTERMEDIATE_CA` issues for another party's key, in PEM."""
+    extensions = [x509.SubjectAlternativeName([_general_name(name)])]
+    return _sign("test certificate", public_key, INTERMEDIATE_CA, (-1, 90), extensions).public_bytes(_PEM)
 
 
 def _general_name(name: str) -> x509.GeneralName:

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from gossip.original_environment import current_environment
+from gossip.original_environment import current_environment, without_secrets
 
 KILL_DELAY = 2.0
 """Seconds between SIGTERM and SIGKILL when a script is stopped.
@@ -95,7 +95,7 @@ async def _start(script: str, variables: Mapping[str, str]) -> trio.Process:
     try:
         return await trio.lowlevel.open_process(
             [SHELL, "-c", script],
-            env={**current_environment(), **variables},
+            env={**without_secrets(current_environment()), **variables},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -11,17 +11,22 @@ import time
 from contextlib import suppress
 from datetime import datetime, timedelta
 from http import HTTPStatus
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 import requests
 from acme import challenges, crypto_util, errors
 from acme import messages as acme_messages
 from acme.client import ClientNetwork, ClientV2
+from cryptography import x509
+from josepy.json_util import encode_b64jose, field
 from josepy.jwa import ES256
 from josepy.jwk import JWK
 
+from gossip.errors import ConfigError
+from lb.certificates.automatic.account import read_eab_key
 from lb.certificates.automatic.messages import (
+    AccountEnded,
     CertificateIssued,
     ChallengeReceived,
     Failed,
@@ -32,18 +37,34 @@ from lb.certificates.automatic.messages import (
     ValidationPassed,
 )
 from lb.certificates.automatic.scheduler import Failure, Order
+from lb.certificates.automatic.settings import EAB_KEY_SOURCES
 
 REQUEST_TIMEOUT = 20
 POLL_TIMEOUT = timedelta(seconds=90)
 """How long a validation or a finalization may take. The next attempt resumes a slower order."""
+OVERDUE_POLL_TIMEOUT = timedelta(seconds=10)
 MAX_NONCE_ATTEMPTS = 15
 """The library sends a request twice in each attempt."""
 REGISTRATION_RETRY_DELAY = 1.0
-_RESUMABLE = (
-    *(acme_messages.STATUS_PENDING, acme_messages.STATUS_READY),
-    *(acme_messages.STATUS_PROCESSING, acme_messages.STATUS_VALID),
-)
+_NOT_FINALIZED = (acme_messages.STATUS_PENDING, acme_messages.STATUS_READY)
+_RESUMABLE = (*_NOT_FINALIZED, acme_messages.STATUS_PROCESSING, acme_messages.STATUS_VALID)
+_ENDED = ("deactivated", "revoked")
+_BINDING_PROBLEMS = ("externalAccountRequired", "unauthorized", "malformed")
 _ORDER_IS_GONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+
+
+class AttemptError(Exception):
+    """An attempt has failed for a reason that is already known."""
+
+    def __init__(self, kind: str, reason: str) -> None:
+        super().__init__(reason)
+        self.failure = Failure(kind, reason)
+
+
+class NewOrder(acme_messages.NewOrder):
+    """The request for an order, with the field of RFC 9773 that the library lacks."""
+
+    replaces: str | None = field("replaces", omitempty=True)
 
 
 class Parent:
@@ -95,17 +116,97 @@ class Network(ClientNetwork):
                     raise
         return super().post(*args, **kwargs)
 
+    @property
+    def is_told_to_wait(self) -> bool:
+        """Whether the last response says that the authority accepts no such request at present."""
+        waits = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+        return self.last_response.status_code in waits
+
     def retry_after(self) -> float:
         """Return the seconds for which the last response tells the client to wait after an error."""
-        if self.last_response.status_code not in (
-            HTTPStatus.TOO_MANY_REQUESTS,
-            HTTPStatus.SERVICE_UNAVAILABLE,
-        ):
+        if not self.is_told_to_wait:
             return 0.0
         try:
             return ClientV2.retry_after(self.last_response, 0).timestamp() - time.time()
         except (OverflowError, ValueError):
             return 0.0
+
+
+class Account:
+    """Finds the account of the key, or creates it."""
+
+    def __init__(self, parent: Parent, client: ClientV2, network: Network) -> None:
+        self._parent, self._client, self._network = parent, client, network
+        self._settings = parent.request.settings
+
+    def log_in(self) -> None:
+        """Make the network sign its requests as the account."""
+        try:
+            self._create()
+        except ConfigError as error:
+            if not self._find():  # only a new account needs the binding's key
+                raise AttemptError("binding", str(error)) from None
+        except acme_messages.Error as error:
+            # An account that has ended and a binding that is wrong or used up get the same error.
+            if error.code != "unauthorized" or not self._find():
+                raise self._with_advice(error) from None
+
+    def _create(self) -> None:
+        registration = acme_messages.NewRegistration.from_data(
+            email=self._settings.email, external_account_binding=self._binding(), terms_of_service_agreed=True
+        )
+        try:
+            self._register(registration)
+        except acme_messages.Error as error:
+            if error.code != "serverInternal" or self._network.retry_after():
+                raise
+            time.sleep(REGISTRATION_RETRY_DELAY)  # the order of another name may be creating the account
+            self._register(registration)
+
+    def _binding(self) -> dict[str, Any] | None:
+        if not self._settings.eab_kid:
+            return None
+        public_key, key = self._network.account_key.public_key(), read_eab_key(self._settings)
+        return acme_messages.ExternalAccountBinding.from_data(
+            public_key, self._settings.eab_kid, key, self._client.directory
+        )
+
+    def _find(self) -> bool:
+        """Use the account if it exists, and return whether it does."""
+        try:
+            self._register(acme_messages.NewRegistration(only_return_existing=True))
+        except acme_messages.Error as error:
+            if error.code == "unauthorized":
+                self._end(_problem_text(error))
+            return False
+        return True
+
+    def _register(self, registration: acme_messages.NewRegistration) -> None:
+        try:
+            self._client.new_account(registration)
+        except errors.ConflictError as existing:
+            body = acme_messages.Registration()
+            self._network.account = acme_messages.RegistrationResource(uri=existing.location, body=body)
+            with suppress(ValueError):  # an empty response has no status
+                if (status := self._network.last_response.json().get("status")) in _ENDED:
+                    self._end(f"it is {status}")
+
+    def _end(self, reason: str) -> NoReturn:
+        self._parent.report(AccountEnded())
+        raise AttemptError("unauthorized", f"the account has ended, so a new one is created: {reason}")
+
+    def _with_advice(self, error: acme_messages.Error) -> Exception:
+        """Return `error`, with the settings to check if it concerns the external account binding."""
+        is_required = error.code == "externalAccountRequired" or self._client.external_account_required()
+        if error.code not in _BINDING_PROBLEMS:
+            return error
+        if self._settings.eab_kid:
+            advice = f"the authority rejects the account binding: check acme_eab_kid, and {EAB_KEY_SOURCES}"
+        elif is_required:
+            advice = f"the authority needs an account binding: set acme_eab_kid, and {EAB_KEY_SOURCES}"
+        else:
+            return error
+        return AttemptError(error.code, f"{advice} ({_problem_text(error)})")
 
 
 class Session:
@@ -122,70 +223,98 @@ class Session:
         """Do what the request asks for. A new certificate gets its renewal information at once."""
         chain = self._request.chain
         if self._request.order is not None:
-            self._register()
-            chain = self._complete(self._request.order)
+            Account(self._parent, self._client, self._network).log_in()
+            chain = self._obtain(self._request.order)
             self._parent.report(CertificateIssued(chain))
         suggested, check_at = self._client.renewal_time(chain.encode())
         renew_at = None if suggested is None else suggested.timestamp()
         self._parent.report(RenewalChecked(renew_at, check_at.timestamp() - time.time()))
 
-    def _register(self) -> None:
-        try:
-            self._find_or_create_account()
-        except acme_messages.Error as error:
-            if error.code != "serverInternal":
-                raise
-            time.sleep(REGISTRATION_RETRY_DELAY)  # the order of another name may be creating the account
-            self._find_or_create_account()
-
-    def _find_or_create_account(self) -> None:
-        email = self._request.settings.email
-        try:
-            self._client.new_account(
-                acme_messages.NewRegistration.from_data(email=email, terms_of_service_agreed=True)
-            )
-        except errors.ConflictError as existing:
-            body = acme_messages.Registration()
-            self._network.account = acme_messages.RegistrationResource(uri=existing.location, body=body)
-
-    def _complete(self, stored: Order) -> str:
-        """Return the certificate chain of the order."""
+    def _obtain(self, stored: Order) -> str:
+        """Return the certificate chain of the stored order, or else of a new order."""
         csr = crypto_util.make_csr(stored.key.encode(), [self._request.host])
-        order = self._resume(stored.url, csr) if stored.url else None
-        if order is None:
-            order = self._client.new_order(csr)
-            self._parent.report(OrderCreated(order.uri))
-        if order.body.status == acme_messages.STATUS_PENDING:
-            for authorization in order.authorizations:
-                self._answer(authorization.body)
-            order = self._client.poll_authorizations(order, _deadline())
-        self._parent.report(ValidationPassed())
-        if order.body.status in (acme_messages.STATUS_PENDING, acme_messages.STATUS_READY):
-            order = self._client.begin_finalization(order)
-        return str(self._client.poll_finalization(order, _deadline()).fullchain_pem)
+        if self._request.is_overdue:
+            chain = self._resume_overdue(stored.url, csr)
+        else:
+            chain = self._resume(stored.url, csr, POLL_TIMEOUT) if stored.url else None
+        if chain is not None:
+            return chain
+        response = self._create_order()
+        url = response.headers["Location"]
+        self._parent.report(OrderCreated(url))
+        return self._complete(url, acme_messages.Order.from_json(response.json()), csr, POLL_TIMEOUT)
 
-    def _resume(self, url: str, csr: bytes) -> acme_messages.OrderResource | None:
-        """Return the order at `url`, or None if the order has failed or the authority no longer has it."""
+    def _create_order(self) -> requests.Response:
+        name = acme_messages.Identifier(typ=acme_messages.IDENTIFIER_FQDN, value=self._request.host)
+        url = self._client.directory["newOrder"]
+        if replaces := self._replaced_certificate():
+            try:
+                return self._post(url, NewOrder(identifiers=[name], replaces=replaces))
+            except errors.Error:  # the certificate may belong to another account, or be replaced already
+                if self._network.is_told_to_wait:
+                    raise
+        return self._post(url, NewOrder(identifiers=[name]))
+
+    def _replaced_certificate(self) -> str | None:
+        """Return the current certificate's identifier (RFC 9773), if the authority knows such identifiers."""
+        if not self._request.chain or not hasattr(self._client.directory, "renewalInfo"):
+            return None
+        leaf = x509.load_pem_x509_certificate(self._request.chain.encode())
         try:
-            body = acme_messages.Order.from_json(self._fetch(url))
+            issuer = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
+        except x509.ExtensionNotFound:
+            return None
+        serial = leaf.serial_number.to_bytes(leaf.serial_number.bit_length() // 8 + 1, signed=True)
+        return f"{encode_b64jose(issuer.key_identifier or b'')}.{encode_b64jose(serial)}"
+
+    def _resume(self, url: str, csr: bytes, timeout: timedelta) -> str | None:
+        """Return the order's chain, or None if the order has failed or the authority no longer has it."""
+        try:
+            body = self._fetch_order(url)
         except (acme_messages.Error, errors.ClientError) as error:
             is_bad_nonce = isinstance(error, acme_messages.Error) and error.code == "badNonce"
             if is_bad_nonce or self._network.last_response.status_code not in _ORDER_IS_GONE:
                 raise
             return None
-        if body.status not in _RESUMABLE:
-            return None
-        pending = body.authorizations if body.status == acme_messages.STATUS_PENDING else ()
-        authorizations = [
-            acme_messages.AuthorizationResource(
-                body=acme_messages.Authorization.from_json(self._fetch(uri)), uri=uri
-            )
-            for uri in pending
-        ]
-        return acme_messages.OrderResource(body=body, uri=url, authorizations=authorizations, csr_pem=csr)
+        return self._complete(url, body, csr, timeout) if body.status in _RESUMABLE else None
 
-    def _fetch(self, url: str) -> Any:  # noqa: ANN401 - JSON
-        return self._network.post(url, None, new_nonce_url=self._client.directory["newNonce"]).json()
+    def _resume_overdue(self, url: str, csr: bytes) -> str | None:
+        """Give the order a last try, because its certificate may exist. Return None to replace the order."""
+        try:
+            return self._resume(url, csr, OVERDUE_POLL_TIMEOUT)
+        except Exception as error:
+            if isinstance(error, errors.ValidationError) or self._network.is_told_to_wait:
+                raise
+        with suppress(Exception):
+            self._invalidate(url)
+        return None
+
+    def _invalidate(self, url: str) -> None:
+        """Make an order invalid that is not finalized. The authority would return it as the new order."""
+        body = self._fetch_order(url)
+        if body.status in _NOT_FINALIZED:
+            for uri in body.authorizations:
+                self._post(uri, acme_messages.UpdateAuthorization(status="deactivated"))
+
+    def _complete(self, url: str, body: acme_messages.Order, csr: bytes, timeout: timedelta) -> str:
+        """Take the steps that the order at `url` lacks, and return its certificate chain."""
+        order = acme_messages.OrderResource(body=body, uri=url, authorizations=[], csr_pem=csr)
+        if body.status == acme_messages.STATUS_PENDING:
+            for uri in body.authorizations:
+                self._answer(acme_messages.Authorization.from_json(self._post(uri).json()))
+            order = self._client.poll_authorizations(order, _deadline(timeout))
+        self._parent.report(ValidationPassed())
+        if body.status in _NOT_FINALIZED:
+            order = self._client.begin_finalization(order)
+        return str(self._client.poll_finalization(order, _deadline(timeout)).fullchain_pem)
+
+    def _fetch_order(self, url: str) -> acme_messages.Order:
+        order: acme_messages.Order = acme_messages.Order.from_json(self._post(url).json())
+        return order
+
+    def _post(self, url: str, body: acme_messages.ResourceBody | None = None) -> requests.Response:
+        """Send a signed request. Without a body, the request only reads `url`."""
+        return self._network.post(url, body, new_nonce_url=self._client.directory["newNonce"])
 
     def _answer(self, authorization: acme_messages.Authorization) -> None:
         if authorization.status != acme_messages.STATUS_PENDING:
@@ -203,7 +332,7 @@ def describe(error: Exception, request: Request, response: requests.Response) ->
     """Return the reason for `error`, in the authority's own words where it has given any."""
     url = request.settings.directory_url
     if (problem := _problem_in(error)) is not None:
-        return Failure(problem.code or "rejected", problem.detail or problem.description or str(problem.typ))
+        return Failure(problem.code or "rejected", _problem_text(problem))
     if isinstance(error, requests.Timeout):
         return Failure("timeout", f"{url} did not respond within {REQUEST_TIMEOUT} s")
     if isinstance(error, errors.TimeoutError):
@@ -225,14 +354,18 @@ def _problem_in(error: Exception) -> acme_messages.Error | None:
     return error if isinstance(error, acme_messages.Error) else None
 
 
+def _problem_text(problem: acme_messages.Error) -> str:
+    return problem.detail or problem.description or str(problem.typ)
+
+
 def _root_cause(error: BaseException) -> str:
     while (cause := error.__cause__ or error.__context__) is not None:
         error = cause
     return getattr(error, "strerror", None) or str(error)
 
 
-def _deadline() -> datetime:
-    return datetime.now() + POLL_TIMEOUT  # noqa: DTZ005, TID251 - the library compares with local time
+def _deadline(timeout: timedelta) -> datetime:
+    return datetime.now() + timeout  # noqa: DTZ005, TID251 - the library compares with local time
 
 
 def main() -> None:
@@ -241,6 +374,8 @@ def main() -> None:
     network = Network(parent.request)
     try:
         Session(parent, network).run()
+    except AttemptError as error:
+        parent.report(Failed(error.failure))
     except Exception as error:
         parent.report(Failed(describe(error, parent.request, network.last_response), network.retry_after()))
 

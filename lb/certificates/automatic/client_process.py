@@ -10,6 +10,7 @@ import msgspec
 import trio
 
 from gossip.errors import GossipError, os_reason
+from gossip.original_environment import without_secrets
 from lb.certificates.automatic.messages import Request, Step
 
 CLIENT_TIMEOUT = 300.0
@@ -34,7 +35,7 @@ async def run_client(request: Request, handle: Callable[[Step], Awaitable[None]]
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             # The library reads a date in Retry-After as local time.
-            env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), "TZ": "UTC"},
+            env={**without_secrets(dict(os.environ)), "PYTHONPATH": os.pathsep.join(sys.path), "TZ": "UTC"},
         )
     except OSError as error:
         raise ClientError(f"cannot start the ACME client: {os_reason(error)}") from None

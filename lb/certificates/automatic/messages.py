@@ -11,13 +11,18 @@ from lb.certificates.automatic.settings import AcmeSettings
 
 
 class Request(Struct, frozen=True):
-    """Complete `order`. Without an order, request renewal information for `chain`."""
+    """Complete `order`, which replaces `chain`. Without an order, request renewal information for `chain`."""
 
     settings: AcmeSettings
     account_key: str
     host: str
     order: Order | None
-    chain: str
+    chain: str  # "" if the name has no certificate yet
+    is_overdue: bool = False  # create a new order unless `order` can be completed at once
+
+
+class AccountEnded(Struct, frozen=True, tag=True):
+    """The authority has deactivated or revoked the account, whose key can never be used again."""
 
 
 class OrderCreated(Struct, frozen=True, tag=True):
@@ -56,4 +61,12 @@ class Failed(Struct, frozen=True, tag=True):
     retry_after: float = 0.0
 
 
-Step = OrderCreated | ChallengeReceived | ValidationPassed | CertificateIssued | RenewalChecked | Failed
+Step = (
+    AccountEnded
+    | OrderCreated
+    | ChallengeReceived
+    | ValidationPassed
+    | CertificateIssued
+    | RenewalChecked
+    | Failed
+)

@@ -10,6 +10,7 @@ from random import SystemRandom
 from typing import NamedTuple, Protocol
 
 import trio
+from msgspec.structs import replace
 
 from gossip.errors import GossipError
 from gossip.escape import one_line
@@ -17,9 +18,9 @@ from lb.certificates.automatic import messages, scheduler
 from lb.certificates.automatic.client_process import ClientError, run_client
 from lb.certificates.automatic.scheduler import Failure, Record, Task
 from lb.certificates.automatic.settings import AcmeSettings
-from lb.certificates.automatic.storage import Storage, StorageError, new_key
+from lb.certificates.automatic.storage import Storage, StorageError, is_key, new_key
 from lb.certificates.pairing import pair_up
-from lb.certificates.selection import FailedOrder, format_time
+from lb.certificates.published import FailedOrder, format_time
 
 log = logging.getLogger("lb")
 
@@ -64,7 +65,8 @@ class Orders:
         self._records: dict[str, Record] = {}
         self._blocked: dict[str, _Blocked] = {}
         self._running: set[str] = set()
-        self._to_retry: set[str] = set()
+        self._is_retry_requested = False
+        self._to_retry: set[str] = set()  # names whose backoff ends when they are loaded and idle
         self._account_lock = trio.Lock()
         self._changed = trio.Event()
 
@@ -78,7 +80,7 @@ class Orders:
 
         An attempt that is running may have begun before the repair, so it is repeated if it fails.
         """
-        self._to_retry = set(self._hosts)
+        self._is_retry_requested = True
         self._changed.set()
 
     def failures(self) -> tuple[FailedOrder, ...]:
@@ -133,15 +135,27 @@ class Orders:
         if host in self._records:
             return
         try:
-            self._records[host] = await trio.to_thread.run_sync(
-                self._storage.load, self._storage.path_of(host)
-            )
+            self._records[host] = await trio.to_thread.run_sync(self._read_record, host)
         except StorageError as error:
             self._block(host, error)
         else:
             self._blocked.pop(host, None)
 
+    def _read_record(self, host: str) -> Record:
+        """Return the stored record without a damaged certificate or order, so that both are replaced."""
+        record = self._storage.load(self._storage.path_of(host))
+        if record.order is not None and not is_key(record.order.key):
+            record = replace(record, order=None)
+        if record.certificate is not None:
+            try:
+                _validity(host, record.certificate.chain, record.certificate.key)
+            except ClientError:
+                record = replace(record, certificate=None)
+        return record
+
     async def _end_backoffs(self) -> None:
+        if self._is_retry_requested:
+            self._is_retry_requested, self._to_retry = False, set(self._hosts)
         for host in self._to_retry.intersection(self._records) - self._running:
             self._to_retry.discard(host)
             record = scheduler.retry_now(self._records[host], time.time())
@@ -156,7 +170,7 @@ class Orders:
         else:
             self._blocked.pop(host, None)
             try:
-                await run_client(request, partial(self._handle, host))
+                await run_client(request, partial(self._handle, request))
             except (StorageError, ChallengeError, ClientError) as error:
                 await self._fail(host, messages.Failed(_local_failure(error)))
         finally:
@@ -179,11 +193,15 @@ class Orders:
                 "ordering a certificate", extra={"host": host, "authority": self._settings.directory_url}
             )
         chain = record.certificate.chain if record.certificate else ""
-        return messages.Request(self._settings, account_key, host, record.order, chain)
+        is_overdue = record.order is not None and scheduler.is_overdue(record.order, time.time())
+        return messages.Request(self._settings, account_key, host, record.order, chain, is_overdue)
 
-    async def _handle(self, host: str, step: messages.Step) -> None:
+    async def _handle(self, request: messages.Request, step: messages.Step) -> None:
+        host = request.host
         record, now = self._records[host], time.time()
         match step:
+            case messages.AccountEnded():
+                await self._replace_account(request.account_key)
             case messages.OrderCreated(url):
                 await self._store(host, scheduler.order_created(record, url, now))
             case messages.ChallengeReceived(key_authorization):
@@ -198,11 +216,18 @@ class Orders:
             case messages.Failed():
                 await self._fail(host, step)
 
+    async def _replace_account(self, ended_key: str) -> None:
+        async with self._account_lock:
+            is_replaced = await trio.to_thread.run_sync(self._storage.replace_account, ended_key, time.time())
+        if is_replaced:
+            self.retry_now()
+
     async def _accept(self, host: str, chain: str) -> None:
         """Store the certificate of the order. Give up the order and raise `ClientError` if it is unusable."""
         record, now = self._records[host], time.time()
+        assert record.order is not None, "no attempt has started"
         try:
-            validity = _validity(host, chain, record)
+            validity = _validity(host, chain, record.order.key)
         except ClientError:
             await self._store(host, scheduler.certificate_rejected(record, now))
             raise
@@ -246,11 +271,10 @@ def _local_failure(error: GossipError) -> Failure:
     return Failure(kinds[type(error)], str(error))
 
 
-def _validity(host: str, chain: str, record: Record) -> tuple[float, float]:
+def _validity(host: str, chain: str, key: str) -> tuple[float, float]:
     """Return the validity period of `chain`. Raise `ClientError` unless HAProxy can serve it for `host`."""
-    assert record.order is not None, "no attempt has started"
     path = Path(host)
-    inventory = pair_up({path: f"{chain}\n{record.order.key}".encode()})
+    inventory = pair_up({path: f"{chain}\n{key}".encode()})
     pair = inventory.pairs.get(path)
     if pair is None or host not in pair.names or pair.not_after <= pair.not_before:
         problem = inventory.problems.get(path, f"the certificate is not valid for {host}")

@@ -67,6 +67,10 @@ class Limit(NamedTuple):
         """Return the time from which the bucket has a token."""
         return full_at - (self.burst - 1) * self.interval
 
+    def allows(self, full_at: float, now: float) -> bool:
+        """Return whether the bucket has a token."""
+        return _plausible(self.next_token(full_at), now) <= now
+
 
 FAILED_VALIDATIONS = Limit(5, 13 * MINUTE)
 """Let's Encrypt forgives one every 12 minutes, but it counts from the end of a validation."""
@@ -226,6 +230,8 @@ def attempt_started(record: Record, new_key: str, now: float) -> Record:
 def order_created(record: Record, url: str, now: float) -> Record:
     """Remember and count the order that the authority has created."""
     assert record.order is not None, "no attempt has started"
+    if url == record.order.url:
+        return record  # the authority has returned the unfinished order again
     recent = (created_at for created_at in record.orders if _is_recent(created_at, now))
     return replace(record, order=Order(record.order.key, url, now), orders=(*recent, now))
 

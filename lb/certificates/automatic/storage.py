@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Generic, TypeVar
 
 import msgspec
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
@@ -19,7 +20,7 @@ from msgspec import Struct
 from gossip.atomic_file import path_exists, replace_file
 from gossip.errors import ConfigError, GossipError, os_reason
 from gossip.safe_read import read_bounded
-from lb.certificates.automatic.scheduler import Record
+from lb.certificates.automatic.scheduler import REPLACED_ACCOUNTS, Record
 
 STORAGE_NAME = ".lb.acme"
 VERSION = 1
@@ -37,6 +38,7 @@ class StorageError(GossipError):
 class _Account(Struct, frozen=True):
     directory_url: str  # for the operator, because the directory's name is a digest
     key: str
+    replacements: float = 0.0  # the state of `REPLACED_ACCOUNTS`
 
 
 class _Header(Struct, frozen=True):
@@ -66,12 +68,35 @@ class Storage(Struct, frozen=True):
 
     def account_key(self) -> str:
         """Return the account's private key, which the first call creates. Raise `StorageError` on failure."""
-        path = self.directory / "account.json"
-        account = _load(path, _File[_Account])
-        if account is None:
+        return self._account().key
+
+    def replace_account(self, ended_key: str, now: float) -> bool:
+        """Replace the key of an account that has ended, and return whether another key is now in use.
+
+        Nothing changes if the key has been replaced already, or `REPLACED_ACCOUNTS` allows no new account.
+
+        Raises:
+            StorageError: the account cannot be read or written.
+        """
+        account = self._account()
+        if account.key != ended_key:
+            return True
+        if not REPLACED_ACCOUNTS.allows(account.replacements, now):
+            return False
+        replacements = REPLACED_ACCOUNTS.spend(account.replacements, now)
+        self._save(self._account_path, _Account(self.directory_url, new_key(), replacements))
+        return True
+
+    @property
+    def _account_path(self) -> Path:
+        return self.directory / "account.json"
+
+    def _account(self) -> _Account:
+        account = _load(self._account_path, _File[_Account])
+        if account is None or not is_key(account.key):
             account = _Account(self.directory_url, new_key())
-            self._save(path, account)
-        return account.key
+            self._save(self._account_path, account)
+        return account
 
     def path_of(self, host: str) -> Path:
         """Return the file that has the record of `host`."""
@@ -119,6 +144,15 @@ def new_key() -> str:
     key = ec.generate_private_key(ec.SECP256R1())
     encoding, private_format = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
     return key.private_bytes(encoding, private_format, serialization.NoEncryption()).decode()
+
+
+def is_key(text: str) -> bool:
+    """Return whether `text` is an undamaged private key in PEM format."""
+    try:
+        serialization.load_pem_private_key(text.encode(), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        return False
+    return True
 
 
 def _load(path: Path, kind: type[_File[Value]]) -> Value | None:

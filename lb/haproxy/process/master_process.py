@@ -20,6 +20,7 @@ from pathlib import Path
 
 import trio
 
+from gossip.original_environment import without_secrets
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.process.discovery import RunningMaster
 from lb.haproxy.process.pidfd import P_PIDFD, open_pidfd, signal_pidfd
@@ -174,6 +175,7 @@ def _spawn(command: list[str]) -> Process:
     try:
         child = subprocess.Popen(  # noqa: S603 - the administrator's own command
             command,
+            env=without_secrets(dict(os.environ)),
             stdin=subprocess.DEVNULL,
             stdout=read_write,
             stderr=read_write,

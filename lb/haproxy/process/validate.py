@@ -18,6 +18,7 @@ from pathlib import Path
 from time import monotonic
 
 from gossip.errors import ConfigError
+from gossip.original_environment import without_secrets
 from gossip.phrases import shortened
 from gossip.safe_read import read_bounded
 from lb.haproxy.config.managed_block import locate_line
@@ -93,7 +94,7 @@ class Validator:
             process = subprocess.Popen(  # noqa: S603 - the command is the administrator's own
                 command,
                 cwd=directory,
-                env=self._environment(),
+                env=self._environment() or without_secrets(dict(os.environ)),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,

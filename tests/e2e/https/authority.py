@@ -1,4 +1,4 @@
-"""Pebble, Let's Encrypt's test authority, with its DNS server on a host of its own."""
+"""Real ACME servers, each on a host of its own: Pebble, Let's Encrypt's test authority, and Caddy."""
 
 import json
 import sys
@@ -8,11 +8,31 @@ from tests.e2e.https.gateway import PEBBLE_PORT
 from tests.support.certificates import issue
 from tests.support.waiting import eventually
 
+CADDYFILE = """{
+    admin off
+    auto_https off
+    ocsp_stapling off
+    skip_install_trust
+    pki {
+        ca local
+    }
+}
+:443 {
+    tls tls.pem tls.pem
+    acme_server
+}
+"""
+
 
 class Authority:
-    """An ACME server at `url`, for which every name resolves to `address`."""
+    """An ACME server at `url`, for which every name resolves to `address`.
 
-    def __init__(self, host, address: str, *, lifetime: int = 90 * 86_400, bad_nonces: int = 0) -> None:
+    `bindings` are keys by key ID. With them, each account needs an external account binding.
+    """
+
+    def __init__(
+        self, host, address: str, *, lifetime: int = 90 * 86_400, bad_nonces: int = 0, bindings=None
+    ) -> None:
         self.host, self.url = host, f"https://{host.address}/dir"
         (host.directory / "tls.pem").write_bytes(issue(host.address).combined)
         settings = {
@@ -22,6 +42,8 @@ class Authority:
             "certificate": "tls.pem",
             "privateKey": "tls.pem",
             "certificateValidityPeriod": lifetime,
+            "externalAccountBindingRequired": bool(bindings),
+            "externalAccountMACKeys": bindings or {},
         }
         (host.directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
         only_dns = "-http01 '' -https01 '' -tlsalpn01 '' -defaultIPv6 ''"
@@ -66,3 +88,17 @@ class Authority:
     def issued(self) -> int:
         """The number of certificates that Pebble has issued."""
         return self.host.log("pebble").count("Issued certificate serial")
+
+
+class Caddy:
+    """Caddy's ACME server at `url`, for which `name` resolves to `address`."""
+
+    def __init__(self, host, name: str, address: str) -> None:
+        self.url = f"https://{host.address}/acme/local/directory"
+        self.root = host.directory / "caddy/pki/authorities/local/root.crt"
+        (host.directory / "tls.pem").write_bytes(issue(host.address).combined)
+        (host.directory / "hosts").write_text(f"{address} {name}\n")
+        (host.directory / "Caddyfile").write_text(CADDYFILE)
+        host.env |= dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(host.directory))
+        host.start("caddy", "unshare --mount sh -ec 'mount --bind hosts /etc/hosts; exec caddy run'")
+        eventually(lambda: host.sh(f"curl -sSfk {self.url}"), what=lambda: host.log("caddy"))

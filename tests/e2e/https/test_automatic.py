@@ -14,7 +14,7 @@ import time
 
 import pytest
 
-from tests.e2e.https.authority import Authority
+from tests.e2e.https.authority import Authority, Caddy
 from tests.e2e.https.manual import API, HTTPS, SHOP, blocks
 from tests.support.certificates import ROOT_CA, issue
 from tests.support.waiting import NotReadyError, Retry, eventually
@@ -25,6 +25,7 @@ pytestmark = [
 ]
 
 CHALLENGES = "/.well-known/acme-challenge"
+EAB_KEY = "secret-of_the-binding" * 2 + "A"
 FIVE_NAMES = [f"site-{number}.example.com" for number in range(5)]
 
 
@@ -43,7 +44,7 @@ class Balancer:
         }
         self.configure(names, more)
 
-    def configure(self, names, more: str = "", email: str = "ops@example.com") -> None:
+    def configure(self, names, more: str = "", email: str = f"ops@{SHOP}") -> None:
         routes = "".join(f'"{name}" = "web"\n' for name in names)
         settings = f'[lb]\nacme_email = "{email}"\n[lb.routes]\n{routes}{more}'
         (self.host.directory / "lb.toml").write_text(settings)
@@ -89,9 +90,13 @@ class Balancer:
 
     def clients(self) -> list[str]:
         """Return the ACME client processes on this host."""
+        return self.processes_with("automatic[.]client", "cmdline")
+
+    def processes_with(self, pattern: str, *names: str) -> list[str]:
+        """Return the files /proc/PID/NAME of this host's processes that contain `pattern`."""
         pids = subprocess.check_output(["ip", "netns", "pids", self.host.namespace], text=True).split()
-        files = [f"/proc/{pid}/cmdline" for pid in pids]
-        command = ["grep", "-ls", "automatic[.]client", os.devnull, *files]
+        files = [f"/proc/{pid}/{name}" for pid in pids for name in names]
+        command = ["grep", "-ls", pattern, os.devnull, *files]
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
 
 
@@ -133,6 +138,48 @@ def test_manuals_settings_serve_trusted_https_and_a_restart_orders_nothing(new_h
     balancer.start().wait_until_served("new.example.com")
     assert authority.issued == 3
     assert balancer.host.log("gossip-lb").count("ordering a certificate") == 3
+
+
+@pytest.mark.system
+@pytest.mark.needs("caddy")
+def test_caddy_issues_a_certificate(new_host) -> None:
+    host = new_host("lb-1")
+    balancer = Balancer(host, Caddy(new_host("caddy"), SHOP, host.address))
+    balancer.start().wait_until_served(SHOP)
+    assert "cannot order" not in host.log("gossip-lb")
+
+
+@pytest.mark.system
+def test_required_binding_is_named_and_then_used_and_its_key_stays_secret(new_host) -> None:
+    balancer = new_balancer(new_host, bindings={"kid-1": EAB_KEY})
+    host, settings = balancer.host, balancer.host.directory / "lb.toml"
+    balancer.start().wait_for_problem("set acme_eab_kid, and acme_eab_key_file or GOSSIP_LB_ACME_EAB_KEY")
+    balancer.kill()
+    host.kill("haproxy")
+
+    host.env["GOSSIP_LB_ACME_EAB_KEY"] = EAB_KEY
+    settings.write_text(settings.read_text().replace("[lb]\n", '[lb]\nacme_eab_kid = "mistyped"\n'))
+    balancer.start("--log-level debug --event-handler 'env >handler.env'")
+    balancer.wait_for_problem("check acme_eab_kid")
+    shown = [balancer.problems()]
+    settings.write_text(settings.read_text().replace("mistyped", "kid-1"))
+    balancer.authority.behave(hang_after="/order-plz")
+    shown.append(balancer.command("reload"))
+    eventually(lambda: "hanging" in balancer.authority.host.log("gateway"))
+    assert balancer.clients()
+    assert balancer.processes_with(EAB_KEY, "cmdline", "environ") == [f"/proc/{balancer.process.pid}/environ"]
+
+    balancer.authority.stop()
+    balancer.authority.behave()
+    balancer.authority.start()
+    balancer.command("reload")
+    balancer.wait_until_served(SHOP)
+    shown.append(balancer.command("run --print-config --lb-config lb.toml"))
+    shown.append(host.sh(f"gossip-lb check --lb-config lb.toml --config-path {balancer.config} 2>&1 || true"))
+    assert "# acme_eab_key is set" in shown[-2]
+    assert "GOSSIP_LB_ACME_DIRECTORY" in (host.directory / "handler.env").read_text()
+    assert [text for text in shown if EAB_KEY in text] == []
+    assert host.sh(f"grep -rlD skip -e {EAB_KEY} . || true") == ""
 
 
 def start_cluster(new_host, names, count: int) -> list[Balancer]:

@@ -22,7 +22,7 @@ from lb.settings.loader import RENDER_ONLY
 KEY = "AAECAwQFBgcICQoLDA0ODw=="
 TABLES = {"lb.haproxy", "lb.backend", "lb.https"}
 """The known tables. tests/integration/lb/test_site.py covers [lb.backend.NAME] and [lb.https]."""
-NEED_AN_AUTHORITY = {"lb.acme_email", "lb.acme_directory", "lb.acme_ca_file"}
+NEED_AN_AUTHORITY = {f"lb.{name}" for name in settings_of(LbConfig) if name.startswith("acme_")}
 """A row must never contact the default certificate authority. tests/e2e/https covers these settings."""
 Values = Sequence[object]
 

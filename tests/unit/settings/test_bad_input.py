@@ -77,6 +77,9 @@ BAD = {
     "routes": ("a.example:81=web", "'a.example:81': a route applies to every port: write it like"),
     "allowed_networks": ("10.0.0.1/8", "allowed network '10.0.0.1/8'"),
     "acme_email": ("ops", "expected one email address"),
+    "acme_eab_kid": ("a b", "expected the key ID that the authority has given you"),
+    "acme_eab_key": ("hush!", "expected only the HMAC key"),
+    "acme_eab_key_file": ("k" * 43, "expected the path of a file that contains the key"),
     "acme_directory": ("http://ca.invalid/dir", "expected the URL of an ACME directory"),
 }
 ANY_TEXT = {

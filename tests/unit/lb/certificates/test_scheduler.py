@@ -325,3 +325,8 @@ def test_key_is_kept_only_with_an_order_that_exists() -> None:
 def test_order_is_overdue_after_an_hour(age, expected) -> None:
     assert s.is_overdue(s.Order("key", "url", NOW), NOW + age) == expected
     assert not s.is_overdue(s.Order("key"), NOW + age)
+
+
+def test_order_that_the_authority_returns_again_is_counted_once_and_stays_overdue() -> None:
+    record = s.order_created(s.attempt_started(Record(), "key", NOW), "url", NOW)
+    assert s.order_created(record, "url", NOW + HOUR) == record

@@ -1,0 +1,319 @@
+"""`Orders` and its client processes, against an authority that is as strict as Let's Encrypt."""
+
+import base64
+import threading
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+import trio.testing
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from josepy import JWK
+from msgspec.structs import replace
+
+from lb.certificates.automatic import scheduler
+from lb.certificates.automatic.orders import Orders
+from lb.certificates.automatic.scheduler import DAY, HOUR, Issued, Record
+from lb.certificates.automatic.settings import AcmeSettings
+from lb.certificates.automatic.storage import Storage, new_key
+from tests.support.strict_authority import ProblemError, StrictAuthority, strict_authority
+from tests.support.waiting import TIMEOUT, eventually_async
+
+pytestmark = [pytest.mark.trio, pytest.mark.system]  # the client polls once a second
+
+SHOP, API = "shop.example.com", "api.example.com"
+SECRET = b"\xfb\xff" * 16
+KEY = base64.urlsafe_b64encode(SECRET).decode().rstrip("=")
+
+
+class Site:
+    """The files of a load balancer, and the challenges that it answers."""
+
+    def __init__(self, authority: StrictAuthority, directory) -> None:
+        self.authority, self.storage = authority, Storage(directory, authority.url)
+        self.settings = AcmeSettings("ops@shop.example.com", authority.url, str(authority.ca_file))
+        self.is_reachable = True
+        self._responses: dict[str, str] = {}
+        authority.fetch = self._fetch
+
+    async def require_ready(self) -> None:
+        """Return at once, because this site needs no HAProxy."""
+
+    async def publish(self, key_authorization: str) -> None:
+        self._responses[key_authorization.partition(".")[0]] = key_authorization
+
+    def _fetch(self, _name: str, path: str) -> str:
+        if not self.is_reachable:
+            raise ConnectionRefusedError("connection refused")
+        return self._responses[path.rpartition("/")[2]]
+
+    @asynccontextmanager
+    async def running(self, *hosts: str, **settings: str) -> AsyncIterator[Orders]:
+        orders = Orders(replace(self.settings, **settings), self.storage, self)
+        orders.want(hosts or [SHOP])
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(orders.run)
+            yield orders
+            nursery.cancel_scope.cancel()
+
+    def record(self, host: str = SHOP) -> Record:
+        return self.storage.load(self.storage.path_of(host))
+
+    def has_newest_certificate(self, host: str = SHOP) -> bool:
+        """Return whether the record has the authority's last certificate, which is not due for renewal."""
+        certificate = self.record(host).certificate
+        chains = [order.chain.decode() for order in self.authority.issued if order.name == host]
+        return bool(certificate) and [certificate.chain] == chains[-1:] and certificate.renew_at > time.time()
+
+    async def obtain(self, *hosts: str, **settings: str) -> None:
+        """Run until each host has a certificate that is not due for renewal."""
+        async with self.running(*hosts, **settings) as orders:
+            orders.retry_now()
+            await eventually_async(
+                lambda: all(map(self.has_newest_certificate, hosts or [SHOP])),
+                what=lambda: str(orders.failures()),
+            )
+
+    async def fail(self, **settings: str) -> str:
+        """Run until an attempt has failed, and return the reason."""
+        async with self.running(**settings) as orders:
+            await eventually_async(lambda: self.record().failure)
+            return orders.failures()[0].reason
+
+    def give_old_certificate(self, host: str = SHOP) -> None:
+        """Store a certificate of this site's account that is due for renewal. A real order takes seconds."""
+        account_key, key = JWK.load(self.storage.account_key().encode()), new_key()
+        order = self.authority.add_order(account_key.public_key(), host)
+        self.authority.complete(order, load_pem_private_key(key.encode(), None).public_key())
+        times = {
+            "not_before": 0.0,
+            "not_after": 90 * DAY,
+            "ordered_at": 0.0,
+            "renew_at": 0.0,
+            "check_at": 0.0,
+        }
+        self.storage.save(host, Record(certificate=Issued(chain=order.chain.decode(), key=key, **times)))
+
+    def age_order(self, seconds: float) -> None:
+        record = self.record()
+        self.storage.save(
+            SHOP, replace(record, order=replace(record.order, created_at=time.time() - seconds))
+        )
+
+
+@pytest.fixture
+def authority(tmp_path, monkeypatch) -> Iterator[StrictAuthority]:
+    monkeypatch.setenv("no_proxy", "*")
+    # No backoff ends by itself, so every further attempt has a cause that the test can see.
+    monkeypatch.setattr(scheduler, "FIRST_BACKOFF", HOUR)
+    with strict_authority(tmp_path) as running:
+        yield running
+
+
+@pytest.fixture
+def site(authority, tmp_path) -> Site:
+    return Site(authority, tmp_path)
+
+
+def reject(authority: StrictAuthority, resource: str, problem: ProblemError) -> None:
+    def before(requested: str) -> None:
+        if requested == resource:
+            raise problem
+
+    authority.before = before
+
+
+def accept_everything(authority: StrictAuthority) -> None:
+    authority.before = lambda _: None
+
+
+async def test_restart_shortens_no_backoff_but_a_retry_does(site, authority) -> None:
+    site.is_reachable = False
+    assert "connection refused" in await site.fail()
+    site.is_reachable = True
+    async with site.running(SHOP, API) as orders:
+        await eventually_async(lambda: site.record(API).certificate)
+        assert [order.name for order in authority.orders] == [SHOP, API]
+        orders.retry_now()
+        await eventually_async(lambda: site.has_newest_certificate() and not orders.failures())
+
+
+async def test_retry_during_an_attempt_that_fails_starts_another(site, authority) -> None:
+    has_arrived, is_repaired = threading.Event(), threading.Event()
+
+    def fail_slowly(_resource: str) -> None:
+        accept_everything(authority)
+        has_arrived.set()
+        is_repaired.wait(TIMEOUT)
+        raise ProblemError(503, "serverInternal", "down for maintenance")
+
+    authority.before = fail_slowly
+    async with site.running() as orders:
+        await eventually_async(has_arrived.is_set)
+        orders.retry_now()
+        await trio.testing.wait_all_tasks_blocked()
+        is_repaired.set()
+        await eventually_async(site.has_newest_certificate)
+    assert len(site.record().orders) == 1  # the outage has created no order
+
+
+async def test_retry_waits_for_the_authoritys_limit_and_says_how_long(site, authority) -> None:
+    for _ in range(5):  # other load balancers
+        authority.limits.certificate_issued(SHOP, time.time())
+    assert "too many certificates for this name" in await site.fail()
+    async with site.running(SHOP, API) as orders:
+        orders.retry_now()
+        await eventually_async(lambda: site.record(API).certificate)
+        (failure,) = orders.failures()
+    assert failure.next_attempt - time.time() == pytest.approx(7 * DAY / 5, abs=HOUR)
+    assert len(authority.limits.rejections) == 1
+
+
+async def test_renewal_names_the_certificate_and_is_exempt_from_the_limit(site, authority) -> None:
+    site.give_old_certificate()
+    for _ in range(4):  # other load balancers
+        authority.limits.certificate_issued(SHOP, time.time())
+    await site.obtain()
+    first, second = authority.orders
+    assert first.has_certificate(second.replaces)
+
+
+@pytest.mark.parametrize("cause", ["replaced already", "unknown", "no renewal information"])
+async def test_renewal_succeeds_if_the_certificate_cannot_be_named(site, authority, cause) -> None:
+    site.give_old_certificate()
+    if cause == "replaced already":
+        backup = site.record()
+        await site.obtain()
+        site.storage.save(SHOP, backup)
+    elif cause == "unknown":
+        authority.orders.clear()
+    else:
+        authority.has_renewal_info = False
+    await site.obtain()
+    assert authority.orders[-1].replaces is None
+
+
+async def test_renewal_that_must_wait_is_not_sent_again_without_the_certificate(site, authority) -> None:
+    site.give_old_certificate()
+    reject(authority, "new-order", ProblemError(503, "serverInternal", "busy", retry_after=DAY))
+    assert await site.fail() == "busy"
+    assert authority.requests.count("new-order") == 1
+
+
+async def test_revoked_certificate_is_replaced_at_once(site, authority) -> None:
+    authority.revokes = 1
+    async with site.running():
+        await eventually_async(lambda: len(authority.issued) == 2 and site.has_newest_certificate())
+
+
+@pytest.mark.parametrize("status", ["deactivated", "revoked"])
+async def test_account_that_has_ended_is_replaced_once_for_all_names(site, authority, status) -> None:
+    for host in (SHOP, API):
+        site.give_old_certificate(host)
+    authority.end_accounts(status)
+    await site.obtain(SHOP, API)
+    assert [account.status for account in authority.accounts.values()] == [status, "valid"]
+
+
+async def test_accounts_are_replaced_only_within_the_authoritys_limit(site, authority) -> None:
+    storage, now = site.storage, time.time()
+    first = storage.account_key()
+    assert storage.replace_account(first, now)
+    second = storage.account_key()
+    assert storage.replace_account(first, now)  # another name's attempt has used the same key
+    assert storage.account_key() == second != first
+    for minute in range(6 * 60):
+        if storage.replace_account(storage.account_key(), now + minute * 60):
+            authority.limits.new_account("address", now + minute * 60)
+    assert storage.replace_account(storage.account_key(), now - 365 * DAY)  # the clock was set back
+    assert not authority.limits.rejections
+
+
+async def test_order_that_another_client_has_finalized_is_replaced(site, authority) -> None:
+    reject(authority, "finalize", ProblemError(500, "serverInternal", "try again"))
+    await site.fail()
+    authority.complete(authority.orders[0], ec.generate_private_key(ec.SECP256R1()).public_key())
+    accept_everything(authority)
+    async with site.running() as orders:
+        orders.retry_now()
+        await eventually_async(lambda: "cannot use the authority's certificate" in str(orders.failures()))
+    await site.obtain()
+    assert len(authority.orders) == 2
+
+
+@pytest.mark.parametrize(
+    ("step", "resource"),
+    [pytest.param("validation", "challenge", marks=pytest.mark.soak), ("finalization", "finalize")],
+)
+async def test_order_that_hangs_is_replaced_when_it_is_overdue(site, authority, step, resource) -> None:
+    authority.hangs = step
+    async with site.running():
+        await eventually_async(lambda: resource in authority.requests)
+    site.age_order(scheduler.ORDER_TIMEOUT)
+    await site.obtain()
+    assert len(authority.orders) == 2
+
+
+@pytest.mark.parametrize(
+    ("resource", "is_repaired", "orders"),
+    [("certificate", True, 1), ("challenge", True, 1), ("certificate", False, 2), ("finalize", False, 2)],
+)
+async def test_overdue_order_is_replaced_only_if_it_fails_again(
+    site, authority, resource, is_repaired, orders
+) -> None:
+    def fail_first_order(requested: str) -> None:
+        if requested == resource and len(authority.orders) == 1:
+            raise ProblemError(500, "serverInternal", "broken")
+
+    authority.before = fail_first_order
+    assert await site.fail() == "broken"
+    if is_repaired:
+        accept_everything(authority)
+    site.age_order(3 * DAY)
+    await site.obtain()
+    assert len(authority.orders) == orders
+
+
+@pytest.mark.parametrize("part", ["account", "order", "certificate"])
+async def test_damaged_key_is_replaced(site, authority, part) -> None:
+    site.give_old_certificate()
+    record = site.record()
+    if part == "account":
+        path = site.storage.directory / "account.json"
+        path.write_text(path.read_text().replace("BEGIN", "BEGUN"))
+    elif part == "order":
+        record = replace(record, order=scheduler.Order("damaged", f"{authority.base}/order/1", time.time()))
+    else:
+        certificate = replace(record.certificate, key="damaged", renew_at=time.time() + DAY)
+        record = replace(record, certificate=certificate)
+    site.storage.save(SHOP, record)
+    async with site.running():
+        await eventually_async(lambda: len(authority.issued) == 2 and site.has_newest_certificate())
+
+
+async def test_missing_binding_names_the_settings(site, authority) -> None:
+    authority.bindings = {}
+    assert "set acme_eab_kid, and acme_eab_key_file or GOSSIP_LB_ACME_EAB_KEY" in await site.fail()
+
+
+async def test_wrong_binding_names_the_settings_and_keeps_the_account_key(site, authority) -> None:
+    authority.bindings = {"kid": b"another secret"}
+    account_key = site.storage.account_key()
+    reason = await site.fail(eab_kid="kid", eab_key=KEY)
+    assert reason.startswith("the authority rejects the account binding: check acme_eab_kid")
+    assert site.storage.account_key() == account_key
+
+
+async def test_binding_is_needed_only_for_a_new_account(site, authority, tmp_path) -> None:
+    authority.bindings = {"kid": SECRET}
+    key_file = tmp_path / "eab.key"
+    binding = {"eab_kid": "kid", "eab_key_file": str(key_file)}
+    assert (await site.fail(**binding)).startswith("cannot read acme_eab_key_file")
+    key_file.write_bytes(base64.b64encode(SECRET) + b"\r\n")
+    await site.obtain(**binding)
+    key_file.unlink()
+    await site.obtain(API, **binding)
+    assert len(authority.accounts) == 1
