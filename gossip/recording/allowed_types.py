@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from gossip.serf.answers import Answers
 from gossip.serf.anti_entropy import AntiEntropy
+from gossip.serf.balancer_search import BalancerSearch, SearchDue
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.config import SerfConfig
 from gossip.serf.coordinate import CoordinateClient
@@ -75,7 +76,7 @@ from gossip.wire.serf_messages import JoinIntent, LeaveIntent, PastEvent, UserEv
 PARTS: tuple[type, ...] = (
     Answers, AntiEntropy, Attempt, Broadcast, BroadcastQueue, Broadcasts, Claim, CoordinateClient,
     CoordinatePings, Deadlines, DirectSends, FailureDetector, FastGossip, GossipTicker, GracefulLeave,
-    Intents, Join, OldEvents, ReturnPings,
+    BalancerSearch, Intents, Join, OldEvents, ReturnPings,
     LamportClock, LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery,
     PathCheck, PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes,
     Reclaims, Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember,
@@ -86,7 +87,7 @@ PARTS: tuple[type, ...] = (
 TIMERS: tuple[type[Timer], ...] = (
     AgainDue, GossipDue, JoinDue, LeaveRecheck, LeaveStageLate, LookAgain, PathCheckLate, PingLate, ProbeDue,
     PruneDue, PushPullDue, PushPullStagger, QueryEnds, QueueCheckDue, ReapDue, ReclaimDue, RejoinDue,
-    RelayLate, ReturnPingsDue, StrangerDue, SuspicionEnds, VerdictDue,
+    RelayLate, ReturnPingsDue, SearchDue, StrangerDue, SuspicionEnds, VerdictDue,
 )  # fmt: skip
 """The timer types that a node uses."""
 
@@ -109,6 +110,7 @@ OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
         "return_pings": 0,
         "alternate_queues": False,
         "check_names": False,
+        "seek_balancer": False,
     },
     "SerfConfig": {"skip_old_events": False},
     "AntiEntropy": {"old_events": None},
@@ -116,7 +118,8 @@ OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
     "Join": {"_has_one_off_seeds": False},
     "Seeds": {"_terms": {}},
     "Piggyback": {"_alternates": False, "_is_upper_turn": False},
-    "SerfNode": {"_direct": None},
+    "SerfDelegate": {"_search": None},
+    "SerfNode": {"_direct": None, "_search": None},
     "SwimNode": {"_fast_gossip": None, "_return_pings": None},
 }
 """Fields that a state omits while they have this value, which gives the behaviour of versions without them.

@@ -14,6 +14,7 @@ from gossip.wire.messages import MemberState
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from gossip.serf.balancer_search import BalancerSearch
     from gossip.serf.broadcasts import Broadcasts
     from gossip.serf.effects import Effect
     from gossip.serf.leave import GracefulLeave
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 class SerfDelegate:
     """Implements `gossip.swim.delegate.Delegate` for `SerfNode`."""
 
-    __slots__ = ("_broadcasts", "_emit", "_leave", "_pings", "_rejoin", "_roster", "_state")
+    __slots__ = ("_broadcasts", "_emit", "_leave", "_pings", "_rejoin", "_roster", "_search", "_state")
 
     def __init__(
         self,
@@ -37,6 +38,7 @@ class SerfDelegate:
         state: LocalState,
         leave: GracefulLeave,
         rejoin: Rejoin,
+        search: BalancerSearch | None,
         pings: CoordinatePings | None,
         emit: Callable[[Effect], None],
     ) -> None:
@@ -45,6 +47,7 @@ class SerfDelegate:
         self._state = state
         self._leave = leave
         self._rejoin = rejoin
+        self._search = search
         self._pings = pings
         self._emit = emit
 
@@ -60,10 +63,14 @@ class SerfDelegate:
         """See `Delegate`."""
         self._roster.gone(member.name, evidence, now, has_left=member.state is MemberState.LEFT)
         self._rejoin.member_gone(now)
+        if self._search:
+            self._search.member_missed(member.name, now)
 
     def member_suspected(self, member: Member, evidence: Evidence, now: float) -> None:
         """See `Delegate`."""
         self._roster.suspected(member.name, evidence)
+        if self._search:
+            self._search.member_missed(member.name, now)
 
     def suspicion_confirmed(self, member: Member, evidence: Evidence, now: float) -> None:
         """See `Delegate`."""

@@ -10,7 +10,7 @@ dialogue with the driver:
 
 A retry-join repeats this until an attempt finds another member. After that, `gossip.serf.rejoin` is
 responsible for reconnecting to missing members. It starts its own attempts through
-`Join.rejoin_through_seeds`.
+`Join.rejoin_through_seeds`, and `gossip.serf.balancer_search` through `Join.search_through_seeds`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.roster import GONE
+from gossip.serf.tags import is_balancer
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
@@ -47,6 +48,11 @@ MAX_CONTACTS = 8
 """Number of addresses that one attempt contacts concurrently, so that a dead seed does not block the rest."""
 MAX_ATTEMPTS = 128
 """Maximum number of concurrent attempts. Each join command from a client starts one attempt."""
+MAX_SEARCHES = 12
+"""Number of concurrent automatic attempts at which a search for a load balancer starts no more.
+
+A lookup or a connection that began while the load balancer was gone can hang for seconds after it is back.
+"""
 
 
 class Cause(Enum):
@@ -60,9 +66,13 @@ class Cause(Enum):
     """An automatic rejoin while this node has no live peers."""
     REUNION = auto()
     """An automatic rejoin while some members are missing, but others are alive."""
+    SEARCH = auto()
+    """An automatic rejoin while this node has live peers, but every load balancer is suspected or gone."""
 
 
-REJOIN_CAUSES = (Cause.RETURN, Cause.REUNION)
+CAUSES_WITH_PEERS = (Cause.REUNION, Cause.SEARCH)
+"""The causes of attempts by a node that is still part of a cluster."""
+REJOIN_CAUSES = (Cause.RETURN, *CAUSES_WITH_PEERS)
 """The causes of automatic rejoin attempts. They emit `JoinEnded` only when they complete a retry-join."""
 
 
@@ -180,11 +190,18 @@ class Join:
         while it was disconnected, so those are replayed. A new node that could not reach its seeds at first
         is treated like any other new node: the retry-join's `replay` setting decides.
         """
-        if any(attempt.cause in REJOIN_CAUSES for attempt in self._attempts.values()):
+        if self._count_rejoins():
             return
         cause = Cause.RETURN if is_alone else Cause.REUNION
         replay = was_member or (self._retry is not None and self._retry.replay)
         self._begin(Attempt(cause, seeds, replay=replay))
+
+    def search_through_seeds(self) -> None:
+        """Start an automatic attempt to find a load balancer, even if earlier attempts are in progress."""
+        seeds = self._seeds.unexpired(self._seeds.names(), was_member=True)
+        if seeds and self._count_rejoins() < MAX_SEARCHES:
+            cause = Cause.SEARCH if self._roster.count_alive() > 1 else Cause.RETURN
+            self._begin(Attempt(cause, seeds, replay=True))
 
     def resolved(
         self, number: int, places: Mapping[str, tuple[Address, ...]], errors: Sequence[str], now: float
@@ -199,9 +216,8 @@ class Join:
             return
         attempt.errors += errors
         found = dict.fromkeys(to for addresses in places.values() for to in addresses)
-        if attempt.cause is Cause.REUNION:  # skip the addresses of members that are alive
-            for to in self._roster.addresses():
-                found.pop(to, None)
+        for to in self._skipped_addresses(attempt.cause):
+            found.pop(to, None)
         if len(found) > MAX_JOIN_ADDRESSES:
             attempt.errors.append(
                 f"Failed to join {len(found)} addresses: only {MAX_JOIN_ADDRESSES} are tried"
@@ -228,12 +244,22 @@ class Join:
             self._seeds.tie_one_off(to, self._possible_responders(to))
             # A node that still has live peers never left, so it needs no join intent. If every such node sent
             # one, the intents would flood a large cluster.
-            if attempt.contacted == 1 and attempt.cause is not Cause.REUNION:
+            if attempt.contacted == 1 and attempt.cause not in CAUSES_WITH_PEERS:
                 self._intents.announce_join(now)
         self._contact_next(number, attempt, now)
-        return attempt.others > 0 and not had_met_others and attempt.cause is not Cause.REUNION
+        return attempt.others > 0 and not had_met_others and attempt.cause not in CAUSES_WITH_PEERS
 
     # --- helpers --------------------------------------------------------------------------------------------
+
+    def _count_rejoins(self) -> int:
+        return sum(attempt.cause in REJOIN_CAUSES for attempt in self._attempts.values())
+
+    def _skipped_addresses(self, cause: Cause) -> Iterable[Address]:
+        """Return the addresses of the live members that an attempt need not contact."""
+        if cause is Cause.SEARCH:  # the replacement of a suspected load balancer may have its address
+            live = (member for member in self._roster.members.values() if member.status not in GONE)
+            return (member.address for member in live if not is_balancer(member.tags))
+        return self._roster.addresses() if cause is Cause.REUNION else ()
 
     def _possible_responders(self, to: Address) -> list[str]:
         """Return the member at `to`. If no member advertises `to`, as behind NAT, return all live members."""

@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.anti_entropy import AntiEntropy
+from gossip.serf.balancer_search import BalancerSearch, SearchDue
 from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.delegate import SerfDelegate
 from gossip.serf.direct import DirectSends
@@ -107,21 +108,22 @@ class SerfNode:
         roster = self._roster = Roster(config, deadlines, emit, saved.member_time)
         self._events = UserEvents(config, emit, saved.event_time)
         self._seen_queries = Queries(config, saved.query_time)
-        self._broadcasts = Broadcasts(config, runtime, emit, now)
+        queues = self._broadcasts = Broadcasts(config, runtime, emit, now)
         self._intents = Intents(me.name, self._roster, self._broadcasts)
         self._leave = GracefulLeave(config, self._intents, deadlines, emit)
         self._seeds = Seeds()
         self._join = Join(
             self._seeds, roster, self._intents, deadlines, emit, has_one_off_seeds=config.swim.check_names
         )
-        self._rejoin = Rejoin(config, self._roster, self._seeds, self._join, runtime, emit)
+        rejoin = self._rejoin = Rejoin(config, self._roster, self._seeds, self._join, runtime, emit)
+        self._search = BalancerSearch(roster, self._join, runtime) if config.swim.seek_balancer else None
         state = self._state = LocalState(self._roster, self._events, self._seen_queries)
         self._pings = None if config.disable_coordinates else CoordinatePings(me.name, self._roster, rng)
-        delegate = SerfDelegate(roster, self._broadcasts, state, self._leave, self._rejoin, self._pings, emit)
+        delegate = SerfDelegate(roster, queues, state, self._leave, rejoin, self._search, self._pings, emit)
         swim = self._swim = SwimNode(config.swim, alive, delegate, emit, runtime, now=now)
         self._queries = QueryExchange(config, self._swim, self._roster, self._seen_queries, runtime, emit)
         self._anti_entropy = AntiEntropy(
-            swim, roster, self._intents, self._events, self._seen_queries, self._rejoin, emit
+            swim, roster, self._intents, self._events, self._seen_queries, rejoin, emit
         )
         if config.skip_old_events and saved == FIRST_START:
             self._anti_entropy.old_events = OldEvents(alive)
@@ -218,7 +220,7 @@ class SerfNode:
         """Return the time at which the driver must next call `handle_timeout`."""
         return self._deadlines.next()
 
-    def handle_timeout(self, now: float) -> None:  # noqa: C901 - a case for each timer
+    def handle_timeout(self, now: float) -> None:  # noqa: C901, PLR0912 - a case for each timer
         """Run all timers that are due at `now`."""
         self._swim.health.woke(now - self._deadlines.next(), now)
         while (timer := self._deadlines.pop_due(now)) is not None:
@@ -231,6 +233,8 @@ class SerfNode:
                     self._recheck_leave(name, now)
                 case RejoinDue():
                     self._rejoin.round(now)
+                case SearchDue() if self._search:
+                    self._search.round(self._swim.view.suspicions, now)
                 case ReturnPingsDue():
                     self._rejoin.ping_failed(self._swim, now)
                 case AgainDue():

@@ -80,6 +80,8 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     alternate_queues: bool = False
     # Assume that an agent of another cluster may get a member's address (see `SerfNode.expected_names`).
     check_names: bool = False
+    # Try the seeds often after the last load balancer has gone (see `gossip.serf.balancer_search`).
+    seek_balancer: bool = False
 
     @classmethod
     def lan(cls) -> "SwimConfig":
@@ -92,6 +94,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
             return_pings=MAX_RETURN_PINGS,
             alternate_queues=True,
             check_names=True,
+            seek_balancer=True,
         )
 
     @classmethod

@@ -55,6 +55,7 @@ def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule()
         return_pings=0,
         alternate_queues=False,
         check_names=False,
+        seek_balancer=False,
         suspicion_mult=5,
         confirmations=3,
         memberlist_gossip=True,

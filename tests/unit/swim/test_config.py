@@ -75,6 +75,7 @@ def test_push_pull_slows_down_beyond_32_members():
 def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
     assert SwimConfig.lan() == SwimConfig(
         check_names=True,
+        seek_balancer=True,
         verifiers=VERIFIERS,
         fast_gossip_rate=2,
         direct_rate=2560,
