@@ -37,7 +37,7 @@ class LogLevels:
     def __init__(self) -> None:
         self._prefixed: deque[str] = deque(maxlen=DUPLICATE_WINDOW)
         self._failed: dict[str, None] = {}  # servers whose last check failed, oldest first
-        self._was_set_down = False  # the latest event of a server was ``set server … health down``
+        self._was_set_down = False  # the latest server to leave rotation got ``set server … health down``
 
     def level_of(self, line: str) -> int:
         """Return the log level for the next line."""
@@ -59,7 +59,8 @@ class LogLevels:
         return logging.DEBUG if line.startswith("[NOTICE]") or _RELOAD.match(text) else logging.INFO
 
     def _server_level(self, name: str, event: str) -> int:
-        self._was_set_down = event.startswith(_SET_DOWN)
+        if not event.startswith("is UP"):  # another thread's health check can pass between two lines
+            self._was_set_down = event.startswith(_SET_DOWN)
         if _ADMINISTRATIVE.match(event):
             return logging.DEBUG
         if event.startswith("is DOWN"):

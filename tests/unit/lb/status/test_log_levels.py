@@ -2,6 +2,7 @@
 
 from logging import DEBUG, INFO, WARNING
 
+from lb.haproxy.process.log_filter import shown_lines
 from lb.haproxy.process.log_levels import MAX_FAILED_SERVERS, LogLevels
 
 PASSED = "is UP, reason: Layer4 check passed, check duration: 0ms. 1 active and 0 backup servers online."
@@ -42,3 +43,23 @@ def test_number_of_remembered_failures_is_limited():
     for number in range(MAX_FAILED_SERVERS + 1):
         levels.level_of(f"Server web/{number} {FAILED}")
     assert [levels.level_of(f"Server web/{number} {PASSED}") for number in (0, 1)] == [DEBUG, INFO]
+
+
+def test_check_that_passes_in_another_thread_does_not_turn_a_new_server_into_an_alert():
+    levels = LogLevels()
+    lines = [
+        "Server web/b is DOWN, changed from CLI.",
+        f"Server web/a {PASSED}",
+        "backend web has no server available!",
+    ]
+    assert [levels.level_of(f"[ALERT]    (7) : {line}") for line in lines] == [DEBUG] * 3
+
+
+def test_container_log_keeps_failures_notices_and_requests_as_they_are():
+    notice, request = b"[NOTICE]   (7) : Reloading HAProxy\n", b'10.0.0.1 web/a 200 "GET /\xff"\n'
+    output, expected = [notice, request, request], [notice, request, request]
+    for text, level in LIFE:
+        first = f"[ALERT]    (7) : {text}\n".encode()
+        output += [first, text.replace("'", "").encode() + b"\n"]
+        expected += [first] if level > DEBUG else []
+    assert list(shown_lines(output)) == expected
