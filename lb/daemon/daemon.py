@@ -176,6 +176,9 @@ class Daemon:
         config = self._settings.lb
         log.info("configuration file inspected", extra={"file": config.target, "origin": self._origin.value})
         if not config.start_haproxy:
+            if self._origin is FileOrigin.NOWHERE:
+                # HAProxy could not start without the file. Any change during its start would need a reload.
+                await self._haproxy.wait_ready()
             self._haproxy_ready.set()
             return
         content, self._unwritten = self._unwritten, None
