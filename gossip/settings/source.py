@@ -88,15 +88,21 @@ def _python_values(kind: type[Struct], given: Mapping[str, object]) -> dict[str,
 
 
 def environment_source(
-    kind: type[Struct], environ: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...] = ()
+    kind: type[Struct],
+    environ: Mapping[str, str],
+    prefix: str,
+    other_prefixes: tuple[str, ...] = (),
+    more: Iterable[Declared] = (),
 ) -> Source:
     """Return the source for variables: `prefix` and a key of the setting in upper case.
+
+    `more` are settings that have a variable, but are not fields of `kind`.
 
     Raises:
         ConfigError: an unknown variable looks like a typo of a known variable, or two variables of one
             setting have different values. `foreign_variables` returns the other unknown variables.
     """
-    variables = _variables(kind, prefix)
+    variables = _variables(kind, prefix, more)
     for name in _unknown_variables(environ, variables, prefix, other_prefixes):
         if intended := _intended_variable(name, variables, prefix):
             raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
@@ -136,15 +142,20 @@ def _source_by_name(
 
 
 def foreign_variables(
-    kind: type[Struct], environ: Mapping[str, str], prefix: str, other_prefixes: tuple[str, ...] = ()
+    kind: type[Struct],
+    environ: Mapping[str, str],
+    prefix: str,
+    other_prefixes: tuple[str, ...] = (),
+    more: Iterable[Declared] = (),
 ) -> list[str]:
     """Return the variables that have `prefix` but set nothing; they probably belong to another program."""
-    return _unknown_variables(environ, _variables(kind, prefix), prefix, other_prefixes)
+    return _unknown_variables(environ, _variables(kind, prefix, more), prefix, other_prefixes)
 
 
-def _variables(kind: type[Struct], prefix: str) -> dict[str, Declared]:
+def _variables(kind: type[Struct], prefix: str, more: Iterable[Declared]) -> dict[str, Declared]:
     """Return each variable with its setting."""
-    return {variable: item for item in settings_of(kind).values() for variable in item.variables(prefix)}
+    items = (*more, *settings_of(kind).values())
+    return {variable: item for item in items for variable in item.variables(prefix)}
 
 
 def _unknown_variables(

@@ -111,8 +111,9 @@ def run_balancer(
 
     A setting can also be an environment variable, or a key in the --lb-config file (GOSSIP_LB_CONFIG). The
     systemd unit and the image read /etc/gossip/lb.toml. --listen is GOSSIP_LB_LISTEN, and listen in the table
-    [lb]. The agent's --retry-join is GOSSIP_RETRY_JOIN, and retry_join at the top of the file. The tables
-    [lb.https], [lb.backend.NAME] and [lb.haproxy] have no flags or variables.
+    [lb]. The agent's --retry-join is GOSSIP_RETRY_JOIN, and retry_join at the top of the file. The keys of
+    [lb.haproxy], [lb.https] and [lb.backend.NAME] have no flags. Their variables are GOSSIP_LB_KEY,
+    GOSSIP_LB_HTTPS_KEY and GOSSIP_LB_BACKEND_NAME_KEY.
     """
     overrides, lb_overrides = _split(flags)
     if print_config:

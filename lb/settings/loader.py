@@ -2,6 +2,7 @@
 
 The sources are the table ``[lb]`` of the settings file, environment variables and flags. A later source
 overrides an earlier one. Everything in the settings file outside ``[lb]`` configures the embedded agent.
+`lb.settings.table_variables` has the variables for the tables below ``[lb]``.
 """
 
 import os
@@ -12,13 +13,15 @@ from typing import NamedTuple
 import msgspec
 
 from gossip.agent.config.cross_checks import FOREIGN_VARIABLE, check_config, config_warnings
+from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
 from gossip.agent.config.systemd_unit import UNIT_PREFIX
 from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import ConfigError
+from gossip.settings.lenient import bare
 from gossip.settings.merge import Merged, merge, replacement_warnings
-from gossip.settings.setting import Implied
+from gossip.settings.setting import Implied, settings_of
 from gossip.settings.source import (
     Source,
     environment_source,
@@ -38,6 +41,15 @@ from lb.haproxy.render.renderer import (
 from lb.haproxy.render.routes import ALL, backends_of
 from lb.settings.config import TEMPLATE_SETTINGS, LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
+from lb.settings.stop_timeout import IMAGE_STOP_TIMEOUT
+from lb.settings.table_variables import (
+    TableKey,
+    check_backend_names,
+    file_only_warnings,
+    is_backend_variable,
+    table_keys,
+    with_table_variables,
+)
 
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
@@ -109,7 +121,7 @@ def load_settings(
     file = find_settings_file(lb_config_file, environ)
     agent = explained_agent_config(overrides, config_files, environ, file).config
     config = load_lb_config(lb_overrides, file, environ)
-    warnings = (*lb_warnings(overrides, agent, environ), *conflict_warnings(lb_overrides, file, environ))
+    warnings = (*config_warnings(overrides, agent, environ), *conflict_warnings(lb_overrides, file, environ))
     return Settings(agent, config, file, warnings)
 
 
@@ -139,7 +151,8 @@ def explained_lb_config(
     environ: Mapping[str, str] | None = None,
 ) -> Merged[LbConfig]:
     """Return the same settings as `load_lb_config`, together with the source of each value."""
-    merged = _with_implied_backends(merge(LbConfig, _sources(overrides, config_file, environ)))
+    sources, _ = _read_sources(overrides, config_file, os.environ if environ is None else environ)
+    merged = _with_implied_backends(merge(LbConfig, sources))
     if "https" in merged.origins and not merged.config.https_listen:
         raise ConfigError(
             f"{merged.origins['https'][-1]}: certificates is missing: name a directory, such as "
@@ -162,30 +175,27 @@ def load_haproxy_access(
     Raises:
         ConfigError: as for `load_lb_config`.
     """
-    config = merge(LbConfig, _sources(overrides, config_file, environ)).config
+    environ = os.environ if environ is None else environ
+    general = {name: value for name, value in environ.items() if not is_backend_variable(name)}
+    config = merge(LbConfig, _read_sources(overrides, config_file, general)[0]).config
     _check_haproxy_access(config)
     return config
-
-
-def lb_warnings(
-    overrides: Mapping[str, object], config: AgentConfig, environ: Mapping[str, str]
-) -> list[str]:
-    """Return warnings about the agent's `config` and about unknown environment variables."""
-    unknown = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX)
-    return [*config_warnings(overrides, config, environ), *map(FOREIGN_VARIABLE.format, unknown)]
 
 
 def conflict_warnings(
     overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None = None
 ) -> list[str]:
-    """Return a warning for each part of the settings that is ignored because another setting replaces it.
+    """Return a warning for each part of the settings that is unknown, or that another setting replaces.
 
     Raises:
         ConfigError: as for `load_lb_config`.
     """
-    sources = _sources(overrides, config_file, environ)
+    environ = os.environ if environ is None else environ
+    sources, keys = _read_sources(overrides, config_file, environ)
     config, origins = merge(LbConfig, sources)
-    warnings = list(replacement_warnings(LbConfig, sources))
+    unknown = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX, more=[key.item for key in keys])
+    warnings = [*map(FOREIGN_VARIABLE.format, unknown), *file_only_warnings(environ, keys)]
+    warnings += replacement_warnings(LbConfig, sources)
     if config.listen and config.haproxy.is_set("frontends"):
         path = find_settings_file(config_file, environ)
         binds = ", ".join(bind.partition(" ")[0] for each in config.haproxy.frontends for bind in each.binds)
@@ -239,15 +249,41 @@ def _unused_backend_settings(config: LbConfig) -> Iterator[tuple[str, str]]:
                 yield f"{key} in [lb.backend.{name}]", " without health_check"
 
 
-def _sources(
-    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str] | None
-) -> list[Source]:
-    environ = os.environ if environ is None else environ
+def _read_sources(
+    overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str]
+) -> tuple[list[Source], list[TableKey]]:
+    """Return the sources, lowest priority first, and the keys of this site's tables."""
     path = find_settings_file(config_file, environ)
+    image = Source(
+        {"stop_timeout": IMAGE_STOP_TIMEOUT} if IS_IN_IMAGE else {}, lambda _: "the image's default"
+    )
     unit = Source({"master_socket": environ.get(UNIT_MASTER_SOCKET, "")}, lambda _: "the systemd unit")
-    files = [] if path is None else [_read_file(path)[1]]
-    environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX)
-    return [unit, *files, environment, flag_source(LbConfig, overrides)]
+    file = Source({}, str) if path is None else _read_file(path)[1]
+    flags = flag_source(LbConfig, overrides)
+    backends = _backend_names(file, environ, flags)
+    check_backend_names(environ, backends)
+    keys = table_keys(backends)
+    environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX, more=[key.item for key in keys])
+    file = with_table_variables(file, environment, keys)
+    return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], keys
+
+
+def _backend_names(file: Source, environ: Mapping[str, str], flags: Source) -> tuple[str, ...]:
+    """Return the backends that a variable may name. Only the settings that name backends are validated."""
+    naming = ("backends", "routes")
+    variables = {
+        each for name in naming for each in settings_of(LbConfig)[name].variables(ENVIRONMENT_PREFIX)
+    }
+    given = {name: value for name, value in environ.items() if bare(name) in variables}
+    sources = (file, environment_source(LbConfig, given, ENVIRONMENT_PREFIX), flags)
+    merged = merge(LbConfig, [_only(source, naming) for source in sources])
+    tables = file.values.get("backend")
+    with_table = tables if isinstance(tables, dict) else ()
+    return tuple(dict.fromkeys((*_with_implied_backends(merged).config.backends, *with_table)))
+
+
+def _only(source: Source, names: Container[str]) -> Source:
+    return source._replace(values={name: value for name, value in source.values.items() if name in names})
 
 
 def _with_implied_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:

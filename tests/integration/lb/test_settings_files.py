@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.sources import load_config
 from gossip.agent.config.unit_view import parse_environment_file
 from gossip.errors import ConfigError
-from lb.settings.loader import explained_agent_config, lb_warnings, load_lb_config
+from lb.settings.loader import conflict_warnings, explained_agent_config, load_lb_config
 
 
 @pytest.fixture
@@ -27,7 +28,8 @@ def test_each_program_reads_its_own_file_in_the_settings_directory(directory: Pa
     embedded = explained_agent_config({}, (), environ).config
     assert (embedded.node_name, "svc.web" in embedded.tags) == ("balancer", False)
     assert load_lb_config({}, None, environ).master_socket == "/m"
-    assert lb_warnings({}, embedded, environ) == lb_warnings({}, embedded, {})
+    assert config_warnings({}, embedded, environ) == config_warnings({}, embedded, {})
+    assert conflict_warnings({}, None, environ) == []
     (directory / "lb.toml").unlink()
     assert load_lb_config({}, None, environ).master_socket == "/unit"
 

@@ -1,0 +1,148 @@
+"""The environment variables for the keys of the tables below ``[lb]``.
+
+They are ``GOSSIP_LB_KEY`` for ``[lb.haproxy]``, ``GOSSIP_LB_HTTPS_KEY`` for ``[lb.https]``, and
+``GOSSIP_LB_BACKEND_NAME_KEY`` for ``[lb.backend.NAME]``.
+
+A variable replaces one key of the file's table. The table is validated afterwards, as a whole, because one
+key may need another. A backend's name cannot be derived from a variable, which has no lower case, ``-`` or
+``.``. So the variables are derived from the names of the site's backends.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import cache
+from types import UnionType
+from typing import NamedTuple, get_args, get_type_hints
+
+from msgspec import Struct
+
+from gossip.errors import ConfigError
+from gossip.settings.conversion import convert, is_unset
+from gossip.settings.lenient import bare
+from gossip.settings.setting import Declared, Setting, settings_of
+from gossip.settings.source import Source
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.https import HttpsSettings
+from lb.haproxy.render.renderer import RenderConfig
+from lb.settings.config import LbConfig
+from lb.settings.locations import ENVIRONMENT_PREFIX
+
+FILE_ONLY = ("frontends", "global_lines", "defaults_lines", "lines")
+"""The keys without a variable. No separator can split their entries, which contain commas and spaces."""
+_DERIVED = ("directory", "written_keys")
+"""The fields of `RenderConfig` that are not settings."""
+_BACKEND_PREFIX = f"{ENVIRONMENT_PREFIX}BACKEND_"
+
+
+class TableKey(NamedTuple):
+    """A key of a table. `path` leads from ``[lb]`` to the key, and `item` is named after the variable."""
+
+    path: tuple[str, ...]
+    item: Declared
+
+    @property
+    def variable(self) -> str:
+        """The name of the environment variable."""
+        return ENVIRONMENT_PREFIX + self.item.name.upper()
+
+    @property
+    def is_file_only(self) -> bool:
+        """Whether the key cannot be set by its variable."""
+        return self.path[-1] in FILE_ONLY
+
+
+def table_keys(backends: Iterable[str]) -> list[TableKey]:
+    """Return the keys of all tables, for a site with `backends`. A key that ``[lb]`` also has is left out."""
+    taken = {*settings_of(LbConfig), *_DERIVED}
+    keys = [key for key in _keys_of(RenderConfig, ("haproxy",), "") if key.item.name not in taken]
+    keys += _keys_of(HttpsSettings, ("https",), "https_")
+    for name in backends:
+        keys += _keys_of(BackendSettings, ("backend", name), f"backend_{_as_variable(name).lower()}_")
+    return keys
+
+
+def _as_variable(text: str) -> str:
+    return text.upper().replace("-", "_").replace(".", "_")
+
+
+def _keys_of(kind: type[Struct], table: tuple[str, ...], prefix: str) -> Iterator[TableKey]:
+    for key, value_type in _value_types(kind).items():
+        yield TableKey((*table, key), Declared(prefix + key, value_type, None, Setting("")))
+
+
+@cache
+def _value_types(kind: type[Struct]) -> Mapping[str, object]:
+    """Return the type into which the text for each key of `kind` is converted."""
+    types = {}
+    for key, hint in get_type_hints(kind).items():
+        options = get_args(hint) if isinstance(hint, UnionType) else (hint,)
+        types[key] = str if str in options else options[0]
+    return types
+
+
+def is_backend_variable(name: str) -> bool:
+    """Return whether the variable `name` has the form ``GOSSIP_LB_BACKEND_NAME_KEY``, for any backend."""
+    endings = tuple(f"_{key.upper()}" for key in _value_types(BackendSettings))
+    return bare(name).startswith(_BACKEND_PREFIX) and bare(name).endswith(endings)
+
+
+def check_backend_names(environ: Mapping[str, str], backends: Collection[str]) -> None:
+    """Check that each variable for a key of ``[lb.backend.NAME]`` names exactly one of `backends`.
+
+    Raises:
+        ConfigError: a variable names no backend, or two backends whose names are too similar.
+    """
+    keys = table_keys(backends)
+    for variable in map(bare, filter(is_backend_variable, environ)):
+        named = [key.path[1] for key in keys if key.variable == _as_variable(variable)]
+        if not named:
+            raise ConfigError(
+                f"environment variable {variable} names no backend: use one of {', '.join(backends)} "
+                f"as NAME in {_BACKEND_PREFIX}NAME_KEY, or add the backend to the routes or to backends"
+            )
+        if len(named) > 1:
+            raise ConfigError(
+                f"environment variable {variable} fits the backends {' and '.join(named)}: rename one of "
+                "them, or use [lb.backend.NAME] in the settings file"
+            )
+
+
+def file_only_warnings(environ: Mapping[str, str], keys: Iterable[TableKey]) -> Iterator[str]:
+    """Yield a warning for each variable that is meant for one of the `FILE_ONLY` keys."""
+    for key in keys:
+        if key.is_file_only and key.variable in environ:
+            *table, name = key.path
+            yield f"environment variable {key.variable} sets nothing: set {name} in [lb.{'.'.join(table)}]"
+
+
+def with_table_variables(file: Source, environment: Source, keys: Iterable[TableKey]) -> Source:
+    """Return the settings of `file`, with the `keys` of its tables replaced by those that `environment` has.
+
+    Raises:
+        ConfigError: a variable's value has the wrong type.
+    """
+    values = dict(file.values)
+    origins = {name: [file.where(name)] for name in values}
+    for key in keys:
+        item = key.item
+        text = environment.values.get(item.name, "")
+        if key.is_file_only or is_unset(item, text):
+            continue
+        origin = environment.where(item.name)
+        try:
+            value = convert(item, text, is_text=True)
+        except ValueError as error:
+            raise ConfigError(f"{origin}: {error}") from None
+        table, *inside = key.path
+        values[table] = _with_entry(values.get(table, {}), inside, value)
+        origins.setdefault(table, []).append(origin)
+    return Source(values, lambda name: ", ".join(origins[name]))
+
+
+def _with_entry(table: object, path: list[str], value: object) -> object:
+    """Return `table` with `value` at `path`. What is not a table stays as it is, and is rejected later."""
+    if not path:
+        return list(value) if isinstance(value, tuple) else value
+    if not isinstance(table, dict):
+        return table
+    key, *rest = path
+    return table | {key: _with_entry(table.get(key, {}), rest, value)}
