@@ -1,4 +1,7 @@
-"""Finds out whether an agent could open its sockets and files, without starting one."""
+"""Finds out whether an agent could open its sockets and files, without starting one.
+
+The warnings about the agent's addresses are logged as at a start.
+"""
 
 import os
 from collections.abc import Container
@@ -11,16 +14,18 @@ from gossip.agent.config.endpoint import HTTP_PORT, Endpoint, parse_listener
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.ipc.listener import open_tcp_listener
 from gossip.agent.node.interfaces import (
-    UNSPECIFIED,
     address_of_interface,
     check_interface,
     interface_addresses,
 )
 from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import open_transport
+from gossip.agent.startup import advertised_address
+from gossip.agent.tasks.startup_join import warn_about_addresses
 from gossip.errors import ConfigError, GossipError, StartError
 from gossip.settings.locations import SETTINGS_DIR
 from gossip.settings.merge import Merged
+from gossip.wire.address import Address
 
 _UNIT_DIRECTORIES = (Path("/run/gossip-lb"), Path("/var/lib/gossip-lb"))
 """systemd creates these directories when it starts the unit."""
@@ -53,14 +58,23 @@ async def _try_start(config: AgentConfig, skipped_ports: Container[int]) -> None
     for key, endpoint in listeners_of(config).items():
         port = 0 if endpoint.port in skipped_ports else endpoint.port
         if key == "bind":
-            open_transport(await _gossip_host(config), port).close()
+            await _try_gossip(config, port)
             continue
         flag = f"--{key.replace('_', '-')}"
         with closing(await open_tcp_listener(Endpoint(endpoint.host, port), key.removesuffix("_addr"), flag)):
             pass
-    if (advertise := config.advertise_endpoint) and await _lookup("advertise", advertise.host) in UNSPECIFIED:
-        raise ConfigError(f"cannot advertise {advertise.host}: peers could not reach it (see --advertise)")
     _check_directories(config)
+
+
+async def _try_gossip(config: AgentConfig, port: int) -> None:
+    with closing(open_transport(await _gossip_host(config), port)) as transport:
+        advertised = await advertised_address(config, transport)
+    # The sockets may have had another port than those of a real start.
+    bound = Address(transport.address.host, config.bind_endpoint.port)
+    if advertised.port == transport.address.port:
+        advertised = Address(advertised.host, bound.port)
+    is_encrypted = bool(config.encrypt_key or config.keyring_file)
+    warn_about_addresses(config, bound, advertised, config.rpc_addr, is_encrypted=is_encrypted)
 
 
 def _check_directories(config: AgentConfig) -> None:

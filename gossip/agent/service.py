@@ -286,13 +286,18 @@ def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundT
     return tasks
 
 
+def warn_about_containers() -> None:
+    """Log that the setting `docker` has no effect in an agent that shares its process."""
+    log.warning("containers not announced: a load balancer does not read the engine's socket")
+
+
 async def _watch_containers(agent: Agent, nursery: trio.Nursery, *, is_standalone: bool) -> None:
     """Advertise this host's containers, unless the process is shared with, for example, a load balancer.
 
     Access to the Docker socket gives full control of the host, so only a standalone agent uses it.
     """
     if not is_standalone:
-        log.warning("containers not announced: a load balancer does not read the engine's socket")
+        warn_about_containers()
         return
     from gossip.agent.docker.announcer import announce_containers  # most agents do not use Docker
 

@@ -174,7 +174,7 @@ async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
         host = address_of_interface(interface_addresses(), config.interface, host)
     transport = open_transport(host, bind.port, dual_stack=_asks_for_ipv6(config))
     try:
-        advertised = await _advertised_address(config, transport)
+        advertised = await advertised_address(config, transport)
     except GossipError:
         transport.close()
         raise
@@ -201,7 +201,7 @@ def _is_guessed(config: AgentConfig, transport: Transport) -> bool:
     return not config.advertise and transport.address.host in UNSPECIFIED
 
 
-async def _advertised_address(config: AgentConfig, transport: Transport) -> Address:
+async def advertised_address(config: AgentConfig, transport: Transport) -> Address:
     """Return the address to advertise to peers for the sockets of `transport`."""
     bound = transport.address
     if (advertise := config.advertise_endpoint) is not None:

@@ -1,22 +1,35 @@
 """The part of ``gossip-lb check`` that concerns the embedded agent, and a load balancer that is running."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from gossip.agent.config.cross_checks import IncompleteError
+from gossip.agent.config.cross_checks import IncompleteError, config_warnings
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.config.unit_view import why_unit_is_unreadable
 from gossip.agent.dry_start import why_agent_cannot_start
+from gossip.agent.service import warn_about_containers
 from gossip.errors import GossipError
 from gossip.host_port import MAX_PORT
-from gossip.settings.locations import SETTINGS_DIR, why_directory_is_unreadable
+from gossip.settings.locations import LB_CONFIG, SETTINGS_DIR, named_file
 from gossip.settings.merge import Merged
 from lb.cli.api_client import request_balancer
 from lb.settings.config import LbConfig
 from lb.settings.loader import explained_agent_config
-from lb.settings.locations import RELOAD_PATH, find_settings_file
+from lb.settings.locations import DEFAULT_FILE_NAME, RELOAD_PATH
 from lb.site.verify import Finding
+
+
+def check_settings_files(overrides: Mapping[str, object], config_file: Path | None) -> Iterator[Finding]:
+    """Yield a failure for each of the service's settings files that applies, but cannot be read."""
+    is_service = not overrides.get("config_path")
+    names = ["lb.env"] if is_service else []
+    has_own_file = config_file is not None or named_file(os.environ, LB_CONFIG) is not None
+    if not has_own_file and (is_service or SETTINGS_DIR in os.environ):
+        names.append(DEFAULT_FILE_NAME)
+    for problem in why_unit_is_unreadable(os.environ, names) if names else ():
+        yield Finding("the settings can be read", problem)
 
 
 def load_agent(config_file: Path | None) -> Merged[AgentConfig] | IncompleteError:
@@ -44,8 +57,9 @@ def check_agent(
     if isinstance(agent, IncompleteError):
         yield Finding(f"unless 'gossip-lb run' gets a further flag, {agent}", is_warning=True)
         return
-    if find_settings_file(config_file) is None and (unreadable := why_directory_is_unreadable(os.environ)):
-        yield Finding("the settings can be read", unreadable)
+    yield from (Finding(warning, is_warning=True) for warning in config_warnings({}, agent.config))
+    if agent.config.docker:
+        warn_about_containers()
     preview = None
     with suppress(GossipError):  # the running gossip-lb may be starting, or too old
         preview = is_running and request_balancer({"config_path": config.config_path}, None, RELOAD_PATH)

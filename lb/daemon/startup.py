@@ -14,7 +14,7 @@ from lb.haproxy.config.ipv6 import has_unusable_ipv6
 from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
-from lb.haproxy.files.origin import FileOrigin, read_from_disk
+from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk
 from lb.haproxy.process.inspection import files_read_by
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
@@ -56,15 +56,21 @@ def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateSe
     found = read_from_disk(file)
     certificates = open_certificates(config, found)
     site = load_site(config, found, settings.agent, service=certificates)
-    if lost := lost_frontends(site, found):
-        if settings.file is None and (unreadable := why_directory_is_unreadable(os.environ)):
-            raise ConfigError(unreadable)  # the lines probably came from a file in that directory
-        do = "to keep the lines, start with the previous --template; 'gossip-lb history' has the old file"
-        extra = {"file": config.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
-        log.warning("clients lose what another template, or other settings, gave them", extra=extra)
+    unreadable = why_directory_is_unreadable(os.environ) if settings.file is None else ""
+    if unreadable and lost_frontends(site, found):
+        raise ConfigError(unreadable)  # the lines probably came from a file in that directory
+    warn_about_lost_lines(site, found)
     for warning in site.warnings:
         log.warning(warning)
     return site, certificates
+
+
+def warn_about_lost_lines(site: Site, found: FileOnDisk) -> None:
+    """Log the frontend lines of the file `found` that a start with `site` removes."""
+    if lost := lost_frontends(site, found):
+        do = "to keep the lines, start with the previous --template; 'gossip-lb history' has the old file"
+        extra = {"file": site.settings.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
+        log.warning("clients lose what another template, or other settings, gave them", extra=extra)
 
 
 def _lock(config: LbConfig, file: ConfigFile) -> None:

@@ -6,7 +6,8 @@ environment file and settings file, although systemd has not started them.
 
 import os
 import re
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Iterable, Mapping, MutableMapping
+from pathlib import Path
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.systemd_unit import KEY_FILE, RELOAD_VARIABLES
@@ -34,12 +35,12 @@ def adopt_unit_settings(
     Raises:
         ConfigError: the environment file is not a text file.
     """
-    located = {SETTINGS_DIR: environ.get(SETTINGS_DIR, UNIT_SETTINGS_DIR)}
+    located = _located(environ)
     if why_directory_is_unreadable(located):
         return [f"the service's settings are not included: run this as root to read {located[SETTINGS_DIR]}"]
     env_file = default_file(located, f"{stem}.env")
     files = [path for path in (env_file, default_file(located, f"{stem}.toml")) if path is not None]
-    if unreadable := [path for path in files if path.exists() and not os.access(path, os.R_OK)]:
+    if unreadable := list(filter(_is_forbidden, files)):
         return [f"the service's settings are not included: run this as root to read {unreadable[0]}"]
     if not files:
         return []
@@ -54,6 +55,31 @@ def adopt_unit_settings(
     for name, value in variables.items():
         environ.setdefault(name, value)
     return [f"the service's settings are in {' and '.join(map(str, files))}"]
+
+
+def why_unit_is_unreadable(environ: Mapping[str, str], names: Iterable[str]) -> list[str]:
+    """Return an error for each of the unit's files `names` that this user may not read."""
+    located = _located(environ)
+    if problem := why_directory_is_unreadable(located):
+        return [problem]
+    files = filter(None, (default_file(located, name) for name in names))
+    return [
+        f"cannot read {path}: permission denied; give this user access to it, or run this as root"
+        for path in filter(_is_forbidden, files)
+    ]
+
+
+def _located(environ: Mapping[str, str]) -> dict[str, str]:
+    return {SETTINGS_DIR: environ.get(SETTINGS_DIR, UNIT_SETTINGS_DIR)}
+
+
+def _is_forbidden(path: Path) -> bool:
+    """Return whether permissions hide `path`, or the file that it links to."""
+    try:
+        path.stat()
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return not os.access(path, os.R_OK)
 
 
 def with_edited_variables(environ: Mapping[str, str], stem: str) -> Mapping[str, str]:

@@ -75,7 +75,7 @@ class JsonLines(logging.Formatter):
             "logger": record.name,
             "msg": _message(record),
         }
-        for key, value in _fields(record):
+        for key, value in record_fields(record):
             line[key] = _json_value(value)
         if trace := _traceback(record):
             line["traceback"] = trace
@@ -284,12 +284,13 @@ def _traceback(record: logging.LogRecord) -> str:
     return text if len(text) <= MAX_TRACEBACK else f"…{text[-MAX_TRACEBACK:]}"
 
 
-def _fields(record: logging.LogRecord) -> Iterator[tuple[str, object]]:
+def record_fields(record: logging.LogRecord) -> Iterator[tuple[str, object]]:
+    """Yield the keys and values that were logged with the message of `record`."""
     return ((key, value) for key, value in record.__dict__.items() if key not in _STANDARD)
 
 
 def _pairs(record: logging.LogRecord) -> str:
-    return "".join(f" {key}={_quote(_text(value))}" for key, value in _fields(record))
+    return "".join(f" {key}={_quote(_text(value))}" for key, value in record_fields(record))
 
 
 def _text(value: object) -> str:

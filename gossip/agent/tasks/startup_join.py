@@ -15,6 +15,7 @@ import trio
 
 from gossip.agent.config import image_defaults
 from gossip.agent.config.endpoint import GOSSIP_PORT, Endpoint, parse_seed
+from gossip.agent.config.settings import AgentConfig
 from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED
 from gossip.agent.process_tuning import release_memory
@@ -23,6 +24,7 @@ from gossip.serf.effects import Effect, JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.serf.seeds import SeedKind
 from gossip.settings.duration import Seconds
+from gossip.wire.address import Address
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -59,24 +61,33 @@ def report_start(agent: "Agent") -> None:
         | ({"label": config.label} if config.label else {})
         | ({"http": agent.site.address} if agent.site else {}),
     )
-    if not driver.is_encrypted and not _is_loopback(driver.transport.address.host):
+    bound = driver.transport.bound
+    warn_about_addresses(config, bound, me.address, agent.rpc_address, is_encrypted=driver.is_encrypted)
+
+
+def warn_about_addresses(
+    config: AgentConfig, bound: Address, advertised: Address, rpc: object, *, is_encrypted: bool
+) -> None:
+    """Log a warning for each address that makes an agent unsafe or unreachable.
+
+    `rpc` is the address of the RPC listener, as the log shows it.
+    """
+    if not is_encrypted and not _is_loopback(bound.host):
         log.warning(
             "gossip is not encrypted: anyone who can reach this address can join and forge members",
-            extra={"bind": driver.transport.bound, "remedy": "--encrypt-file"},
+            extra={"bind": bound, "remedy": "--encrypt-file"},
         )
     has_seeds = config.start_join or config.retry_join  # a join can also choose a public address
-    if driver.transport.address.host in UNSPECIFIED and _is_loopback(me.address.host) and not has_seeds:
+    if bound.host in UNSPECIFIED and _is_loopback(advertised.host) and not has_seeds:
         log.warning("no private address found: only this machine can reach the agent (use --advertise)")
-    if ":" in me.address.host and ip_address(me.address.host).is_link_local:
+    if ":" in advertised.host and ip_address(advertised.host).is_link_local:
         log.warning(
             "a link-local address is announced, which no other member can reach",
-            extra={"advertise": me.address, "remedy": "--bind or --advertise another address"},
+            extra={"advertise": advertised, "remedy": "--bind or --advertise another address"},
         )
     where = config.rpc_endpoint
     if isinstance(where, Endpoint) and not config.rpc_auth and not _is_loopback(where.host):
-        log.warning(
-            "rpc is open to other machines without a token (--rpc-auth)", extra={"rpc": agent.rpc_address}
-        )
+        log.warning("rpc is open to other machines without a token (--rpc-auth)", extra={"rpc": rpc})
 
 
 def _port_hint(agent: "Agent", seeds: Sequence[str]) -> dict[str, object]:

@@ -13,7 +13,7 @@ from lb.settings.loader import load_lb_config
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 
-pytestmark = pytest.mark.haproxy
+pytestmark = [pytest.mark.haproxy, pytest.mark.usefixtures("agent_on_loopback")]
 
 
 def check_command(site: HAProxySite, *more: str) -> list[str]:

@@ -16,7 +16,7 @@ from tests.integration.lb.user_config_harness import OWN
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
-pytestmark = pytest.mark.haproxy
+pytestmark = [pytest.mark.haproxy, pytest.mark.usefixtures("agent_on_loopback")]
 
 
 def check(site: HAProxySite, capsys: pytest.CaptureFixture[str], *more: str) -> tuple[int, list[str]]:
