@@ -218,9 +218,8 @@ def _unused_settings(config: LbConfig, given: Container[str]) -> Iterator[tuple[
     if config.trusted_proxies and not config.https_listen:
         yield "trusted_proxies", " without [lb.https]: the forwarded headers of every peer are kept"
     if not config.acme_email:
-        yield from (
-            (key, " without acme_email") for key in ("acme_directory", "acme_ca_file") if key in given
-        )
+        acme_keys = (key for key in settings_of(LbConfig) if key.startswith("acme_"))
+        yield from ((key, " without acme_email") for key in acme_keys if key in given)
     if config.stop_haproxy_on_exit and not config.start_haproxy:
         yield "stop_haproxy_on_exit", " without start_haproxy"
     if config.min_servers is not None and config.min_backends not in (
