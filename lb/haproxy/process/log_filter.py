@@ -6,18 +6,22 @@ also be logged while gossip-lb is down. It imports only the standard library.
 """
 
 import logging
+import re
 import sys
 from collections.abc import Iterable, Iterator
 
 from lb.haproxy.process.log_levels import LogLevels
 
+_PROCESS_NOTICE = re.compile(rb"\[NOTICE\](?!.*(New server registered|Server deleted))")
+"""Matches the notices about HAProxy's starts and reloads. gossip-lb itself logs the changes of servers."""
+
 
 def shown_lines(lines: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield the lines above debug level, and the notices, which report HAProxy's starts and reloads."""
+    """Yield the lines above debug level, and the notices about HAProxy's processes."""
     levels = LogLevels()
     for line in lines:
         level = levels.level_of(line.decode("utf-8", "replace").rstrip())
-        if level > logging.DEBUG or line.startswith(b"[NOTICE]"):
+        if level > logging.DEBUG or _PROCESS_NOTICE.match(line):
             yield line
 
 

@@ -58,6 +58,7 @@ def test_check_that_passes_in_another_thread_does_not_turn_a_new_server_into_an_
 def test_container_log_keeps_failures_notices_and_requests_as_they_are():
     notice, request = b"[NOTICE]   (7) : Reloading HAProxy\n", b'10.0.0.1 web/a 200 "GET /\xff"\n'
     output, expected = [notice, request, request], [notice, request, request]
+    output.append(b"[NOTICE]   (7) : CLI : 'server web/a' : New server registered.\n")
     for text, level in LIFE:
         first = f"[ALERT]    (7) : {text}\n".encode()
         output += [first, text.replace("'", "").encode() + b"\n"]
