@@ -38,7 +38,7 @@ class AcmeSettings(Struct, frozen=True):
 def parse_email(value: object) -> str:
     """Return `value`. Raise ValueError unless it is empty or one email address."""
     if not isinstance(value, str) or (value and not _EMAIL.fullmatch(value)):
-        raise ValueError("expected one email address, such as ops@your-domain.com")
+        raise ValueError("expected one email address, such as you@your-domain.com")
     return value
 
 
