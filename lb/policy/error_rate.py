@@ -80,6 +80,7 @@ class ErrorRates:
     def __init__(self) -> None:
         self._view: WorkerView | None = None
         self._open: dict[ServerName, _Open] = {}
+        self._counted: dict[str, BackendView] = {}  # the highest values of each backend's counters
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
         self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
@@ -141,9 +142,9 @@ class ErrorRates:
 
     def _received(self, before: WorkerView, after: WorkerView) -> Iterator[tuple[Subject, Responses]]:
         """Yield the counts of each server and backend between the two views."""
-        backends = {
-            name: _backend_increase(before.backends.get(name), each) for name, each in after.backends.items()
-        }
+        counted = {name: self._counted.get(name, each) for name, each in before.backends.items()}
+        backends = {name: _backend_increase(counted.get(name), each) for name, each in after.backends.items()}
+        self._counted = {name: _highest(counted.get(name), each) for name, each in after.backends.items()}
         ends: dict[str, list[_Ends]] = defaultdict(list)
         for name, server in after.servers.items():
             previous = before.servers.get(name, _NEW_SERVER)
@@ -223,12 +224,21 @@ def _ends(before: ServerView, after: ServerView, was_open: _Open, closed: int) -
 
 
 def _backend_increase(before: BackendView | None, after: BackendView) -> BackendView:
-    if before is None or after.responses < before.responses:
+    if before is None or after.started < before.started:
         before = BackendView()  # the counters have started again
     return BackendView(
-        after.responses - before.responses,
+        max(0, after.responses - before.responses),
         max(0, after.errors - before.errors),
         max(0, after.unanswered - before.unanswered),
+    )
+
+
+def _highest(before: BackendView | None, after: BackendView) -> BackendView:
+    """Return `after`, but without a decrease that would make the next increase count twice."""
+    if before is None or after.started < before.started:
+        return after
+    return replace(
+        after, responses=max(before.responses, after.responses), errors=max(before.errors, after.errors)
     )
 
 

@@ -211,11 +211,15 @@ NO_RESPONSES = Responses()
 
 
 class BackendView(Struct, frozen=True, gc=False):
-    """The counters of one HTTP backend: what its clients received, since an arbitrary time."""
+    """The counters of one HTTP backend: what its clients received, since an arbitrary time.
+
+    `responses` and `errors` can be too low for a moment, because they combine counters that change in turn.
+    """
 
     responses: int = 0
     errors: int = 0  # the 5xx among `responses`, including the load balancer's own 502, 503 and 504
     unanswered: int = 0  # requests after which the client's connection was closed without a response
+    started: int = 0  # decreases only if the counters start again
 
 
 Servers = Mapping[ServerName, ServerView]

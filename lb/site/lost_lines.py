@@ -3,10 +3,11 @@
 import re
 from collections.abc import Iterator
 
-from lb.haproxy.config.parser import sections
+from lb.haproxy.config.parser import WAIT_NAME, sections
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import is_https_line
 from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
+from lb.haproxy.render.waiting import NEEDS_RESPONSE
 from lb.policy.plan import make_plan
 from lb.site.mode import SiteMode
 from lb.site.model import Site
@@ -31,14 +32,15 @@ def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
 def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:
     """Yield a key and a description for each frontend line. Keys ignore how a version implements routes."""
     for section in sections(content):
-        for line in section.lines if section.keyword in ("frontend", "listen") else ():
+        is_frontend = section.keyword in ("frontend", "listen") and section.name != WAIT_NAME
+        for line in section.lines if is_frontend else ():
             text = " ".join(line.words)
             described = f"{section}: {text}"
             if text.startswith(KEY_PREFIX):
                 yield text, text
             elif text.startswith("use_backend ") and _ROUTE_SAMPLE.search(text):
                 yield _route_rule_key(text), described
-            elif VARIABLE_PREFIX not in text and not text.startswith("."):
+            elif VARIABLE_PREFIX not in text and not text.startswith(".") and NEEDS_RESPONSE not in text:
                 yield described, described
 
 

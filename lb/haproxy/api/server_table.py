@@ -24,9 +24,9 @@ from lb.haproxy.api.servers_state import (
     admin_state,
     has_check,
     is_serving,
-    parse_fields,
+    parse_rows,
 )
-from lb.haproxy.config.parser import ServerAddress, canonical_host
+from lb.haproxy.config.parser import WAIT_NAME, ServerAddress, canonical_host
 from lb.policy.validation import is_safe_name
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.system.offload import offload, servers_in
@@ -105,7 +105,7 @@ class ServerTable:
         return {address.name for address, fields in self._rows(backend) if has_check(fields)}
 
     def _rows(self, backend: str) -> Iterator[tuple[ServerAddress, Fields]]:
-        return map(parse_fields, self.backends[backend].text.splitlines() if backend in self.backends else ())
+        return parse_rows(self.backends[backend].text.splitlines() if backend in self.backends else ())
 
 
 class TableReader:
@@ -231,6 +231,8 @@ def _parse_backend(backend: str, text: str, previous: _Backend | None) -> _Backe
         return replace(previous, text=text)
     addresses, states = {}, {}
     for server, host, bits, port in columns:
+        if server == WAIT_NAME:
+            continue
         name = ServerName(backend, server)
         addresses[name] = ServerAddress(name, canonical_host(host), int(port))
         states[name] = admin_state(int(bits))

@@ -1,11 +1,11 @@
 """Parses the response to ``show servers state``. No I/O."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.parser import ServerAddress, canonical_host
+from lb.haproxy.config.parser import WAIT_NAME, ServerAddress, canonical_host
 from lb.policy.view import ServerName
 
 STATE_VERSION = "1"
@@ -54,7 +54,12 @@ def parse_table(table: str) -> dict[ServerAddress, Fields]:
     lines = table.strip().splitlines()
     if len(lines) < 2 or lines[0] != STATE_VERSION or not lines[1].startswith("# "):
         raise HAProxyError(f"haproxy's response to 'show servers state' is not a table: {table[:80]!r}")
-    return dict(parse_fields(line) for line in lines[2:] if line.strip())
+    return dict(parse_rows(line for line in lines[2:] if line.strip()))
+
+
+def parse_rows(lines: Iterable[str]) -> Iterator[tuple[ServerAddress, Fields]]:
+    """Parse lines of ``show servers state``, except those of the backup servers for waiting requests."""
+    return (row for row in map(parse_fields, lines) if row[0].name.server != WAIT_NAME)
 
 
 def parse_fields(line: str) -> tuple[ServerAddress, Fields]:

@@ -37,6 +37,11 @@ DEFAULT_WEIGHT = 100
 """The weight of a generated ``server`` line that has no ``weight`` option."""
 COOKIE_KEY = "gossip-lb"
 """HAProxy hashes this key with a server's address. All load balancers must compute the same cookie values."""
+WAIT_NAME = "lb:wait"
+"""The name of the listener in which requests wait, and of the backup servers that lead there.
+
+No member or backend can have this name. Whatever reads servers or backends skips it.
+"""
 SECTIONS = frozenset(
     (
         *("global", "defaults", "frontend", "backend", "listen", "peers", "resolvers", "userlist", "mailers"),
@@ -129,7 +134,8 @@ class Section(Struct, frozen=True):
 
     def has_server(self, line: Line, keyword: str = "server") -> bool:
         """Return whether `line` of this section defines a backend server with `keyword`."""
-        return self.keyword in BACKEND_SECTIONS and line.words[0] == keyword and len(line.words) > 2
+        is_server = self.keyword in BACKEND_SECTIONS and line.words[0] == keyword and len(line.words) > 2
+        return is_server and line.words[1] != WAIT_NAME
 
 
 def split_words(line: str) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parser import (
     BACKEND_SECTIONS,
     CONDITIONAL_DEPTH,
+    WAIT_NAME,
     WHITESPACE,
     Line,
     Section,
@@ -28,6 +29,7 @@ _BEFORE_RULES = ("http-request", "redirect", "use_backend", "use-server")
 HAProxy warns about ``http-request`` rules that follow some of these keywords. A user's rule above a managed
 rule could also end rule evaluation before the managed rule runs.
 """
+RESPONSE_RULES = ("http-response", "http-after-response")
 _INDENT = "    "
 _SOCKET_PREFIX = re.compile(r"(unix|uxst)@")
 
@@ -42,19 +44,20 @@ class InsertionPoint(Struct, frozen=True):
 class UserConfig:
     """The sections of a user-managed haproxy.cfg, and of the other `files` that HAProxy loads."""
 
-    __slots__ = ("_all_sections", "_depths", "_proxies", "is_known", "sections")
+    __slots__ = ("_depths", "_proxies", "all_sections", "is_known", "sections")
 
     def __init__(self, base: bytes, files: FileSet = FileSet()) -> None:  # noqa: B008 - frozen
         self.sections = sections(base)
-        self._all_sections = (*_sections_of(files.above), *self.sections, *_sections_of(files.below))
-        self._proxies = {proxy.section.header: proxy for proxy in proxies_of(self._all_sections)}
+        self.all_sections = (*_sections_of(files.above), *self.sections, *_sections_of(files.below))
+        self._proxies = {proxy.section.header: proxy for proxy in proxies_of(self.all_sections)}
         self.is_known = files.is_known
         self._depths = dict(_depths(self.sections))
 
     @property
     def backends(self) -> tuple[str, ...]:
         """The names of the ``backend`` and ``listen`` sections."""
-        return tuple(s.name for s in self.sections if s.keyword in BACKEND_SECTIONS and s.name)
+        names = (section.name for section in self.sections if section.keyword in BACKEND_SECTIONS)
+        return tuple(name for name in names if name not in ("", WAIT_NAME))
 
     def proxy(self, name: str) -> Proxy:
         """Return the ``backend`` or ``listen`` section called `name`.
@@ -66,7 +69,7 @@ class UserConfig:
         if not found:
             available = ", ".join(self.backends) or "none"
             others = [
-                s.header.file for s in self._all_sections if s.keyword in BACKEND_SECTIONS and s.name == name
+                s.header.file for s in self.all_sections if s.keyword in BACKEND_SECTIONS and s.name == name
             ]
             hint = f"{others[0]} has it: see --config-path" if others else "see --backend"
             raise ConfigError(f"there is no backend {name!r}: the file has {available} ({hint})")
@@ -91,9 +94,15 @@ class UserConfig:
         preferred = [proxy for proxy in unnamed if proxy.is_http] or unnamed
         return preferred[0].section if preferred else None
 
+    def editable_defaults(self) -> Iterator[Proxy]:
+        """Yield the ``defaults`` sections of this file, except those that begin inside an ``.if`` block."""
+        for section in self.sections:
+            if section.keyword == "defaults" and not self._depths[section.header.number][0]:
+                yield self._proxies[section.header]
+
     def global_lines(self) -> tuple[Line, ...]:
         """Return the lines of all ``global`` sections."""
-        return tuple(line for s in self._all_sections if s.keyword == "global" for line in s.lines)
+        return tuple(line for s in self.all_sections if s.keyword == "global" for line in s.lines)
 
     @property
     def is_strict(self) -> bool:
@@ -114,13 +123,17 @@ class UserConfig:
         outside = [line.number for line in section.lines if not self._depths[line.number][1]]
         return InsertionPoint(max(outside, default=section.header.number), _indent(section))
 
-    def rules_point(self, section: Section) -> InsertionPoint:
-        """Return where to add an ``http-request`` rule so that it is evaluated before the user's rules."""
+    def rules_point(self, section: Section, *, with_responses: bool = False) -> InsertionPoint:
+        """Return where to add an ``http-request`` rule so that it is evaluated before the user's rules.
+
+        `with_responses` asks for a position that also suits rules for responses.
+        """
+        keywords = (*_BEFORE_RULES, *RESPONSE_RULES) if with_responses else _BEFORE_RULES
         block_start = 0
         for line in section.lines:
             depth, _ = self._depths[line.number]
             block_start = block_start if depth else line.number
-            if line.words[0] in _BEFORE_RULES:
+            if line.words[0] in keywords:
                 return InsertionPoint(block_start - 1, _indent(section))
         return self.end_of(section)
 

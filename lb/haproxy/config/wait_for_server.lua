@@ -2,12 +2,22 @@
 
 local POLL_MS = 100
 local MAX_PER_BACKEND = 1000
+local MAX_PASSES = 32 -- through the listener; each reload and each failed release adds one
+local RELEASE_GAP_MS, MAX_RELEASE_MS = 20, 5000
+local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads to the listener
+local ID_HEADER = "X-Gossip-Wait"
 local ALL = "*" -- counts the requests of all backends
 
 -- HAProxy can abort a waiting request without running any more of its Lua code. So nothing is ever
 -- subtracted. Each waiting request is counted again in every second instead.
 local second, counts, previous_counts = 0, {}, {}
-local max_total
+local maxconn
+local next_release = {} -- by backend
+
+local function now_ms()
+    local now = core.now()
+    return now.sec * 1000 + now.usec // 1000
+end
 
 local function current_second()
     local now = core.now().sec
@@ -19,33 +29,102 @@ local function current_second()
 end
 
 local function waiting(name)
+    current_second()
     return math.max(counts[name] or 0, previous_counts[name] or 0)
 end
 
-local function has_room(backend)
-    -- Half of the connections remain for the backends that have servers.
-    max_total = max_total or core.get_info()["Maxconn"] // 2
-    current_second()
+-- Half of HAProxy's connections remain for the backends that have servers.
+local function may_wait(backend, connections_per_request)
+    maxconn = maxconn or core.get_info()["Maxconn"]
+    local max_total = maxconn // 2 // connections_per_request
     return waiting(backend) < MAX_PER_BACKEND and waiting(ALL) < max_total
 end
 
-local function wait_for_server(txn, timeout_ms)
-    local backend = txn.f:be_name()
-    if not has_room(backend) then
-        return
-    end
-    local counted_in
-    for _ = 1, math.ceil(tonumber(timeout_ms) / POLL_MS) do
+-- Requests are released one after the other, so that servers which start a little later get their share.
+local function release_time(backend)
+    local at = math.max(now_ms(), next_release[backend] or 0)
+    next_release[backend] = at + math.min(RELEASE_GAP_MS, MAX_RELEASE_MS // math.max(1, waiting(backend)))
+    return math.min(at, now_ms() + MAX_RELEASE_MS)
+end
+
+-- Return true soon after can_end does, or false at the deadline.
+local function wait(backend, deadline, can_end)
+    local counted_in, release_at
+    while now_ms() < deadline do
         if counted_in ~= current_second() then
             counted_in = second
             counts[backend] = (counts[backend] or 0) + 1
             counts[ALL] = (counts[ALL] or 0) + 1
         end
-        core.msleep(POLL_MS)
-        if txn.f:nbsrv(backend) > 0 then
-            return
+        local delay = POLL_MS
+        if can_end() then
+            release_at = release_at or release_time(backend)
+            delay = math.min(POLL_MS, release_at - now_ms())
+            if delay <= 0 then
+                return true
+            end
+        else
+            release_at = nil
         end
+        core.msleep(delay) -- never 0, which crashes HAProxy 3.0
+    end
+    return can_end()
+end
+
+-- The rule of the listener. Its socket has the name of the backend.
+local function wait_in_listener(txn, timeout_ms)
+    local backend = txn.f:so_name()
+    txn:set_var("txn.lb_no_server", 1) -- stays set if HAProxy aborts this action
+    -- A request that has passed the listener before brings its deadline in the PROXY header.
+    local deadline, passes = (txn.f:fc_pp_unique_id() or ""):match("^lb:wait:(%d+):(%d+)$")
+    deadline = math.min(tonumber(deadline) or math.maxinteger, now_ms() + tonumber(timeout_ms))
+    passes = (tonumber(passes) or 0) + 1
+    txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d", deadline, passes))
+
+    -- The table has no entry if the first pass has tried a server, or runs in an old worker.
+    local id = txn.sf:req_fhdr(ID_HEADER)
+    txn.http:req_del_header(ID_HEADER)
+    local function is_tracked()
+        return (txn.c:table_conn_cur(id, "lb:wait") or 0) > 0
+    end
+    local was_tracked = is_tracked()
+
+    local function has_client_gone()
+        return was_tracked and not is_tracked()
+    end
+
+    -- An old worker gets no more servers. Its backup server leads to the listener of the new worker.
+    local function can_end()
+        local is_old_worker = txn.c:iif(txn.f:stopping(), "yes", "no") == "yes"
+        return is_old_worker or has_client_gone() or txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
+    end
+
+    if passes > MAX_PASSES or not may_wait(backend, 2) then
+        return
+    end
+    if wait(backend, deadline, can_end) and not has_client_gone() then
+        txn:unset_var("txn.lb_no_server")
     end
 end
 
-core.register_action("gossip_wait_for_server", { "http-req" }, wait_for_server, 1)
+-- The rule of a backend that cannot use the listener.
+local function wait_in_backend(txn, timeout_ms)
+    local backend = txn.f:be_name()
+    if may_wait(backend, 1) then
+        wait(backend, now_ms() + tonumber(timeout_ms), function()
+            return txn.f:nbsrv(backend) > 0
+        end)
+    end
+end
+
+local function remove_last_header(txn, name)
+    local values = txn.http:req_get_headers()[name:lower()] or {} -- numbered from 0
+    txn.http:req_del_header(name)
+    for index = 0, #values - 1 do
+        txn.http:req_add_header(name, values[index])
+    end
+end
+
+core.register_action("gossip_wait_in_listener", { "http-req" }, wait_in_listener, 1)
+core.register_action("gossip_wait_for_server", { "http-req" }, wait_in_backend, 1)
+core.register_action("gossip_remove_last_header", { "http-req" }, remove_last_header, 1)

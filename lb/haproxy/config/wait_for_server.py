@@ -1,38 +1,68 @@
-"""The lines for the setting `wait_for_server`, which holds requests while their backend has no server.
+"""The Lua script for the setting `wait_for_server`, and how to recognize its use in a configuration.
 
-HAProxy has no rule that waits for a server, so the lines load a Lua script. HAProxy reads a copy next to
+HAProxy has no rule that waits for a server, so it loads a copy of the script from the directory of
 haproxy.cfg. That copy works without gossip-lb, and in a container that shares only this directory.
+`lb.haproxy.render.waiting` explains how requests wait.
 """
 
 import re
+from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
+from lb.haproxy.config.parser import Line, Section
 from lb.haproxy.config.proxy import Proxy
 
 SCRIPT = Path(__file__).with_suffix(".lua")
 COPY_NAME = ".lb.wait.lua"
-ACTION = "lua.gossip_wait_for_server"
+BACKEND_ACTION = "lua.gossip_wait_for_server"
+WILL_WAIT_ACTION = "set-var(txn.lb_will_wait)"
+NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
+"""Ends a request that has waited in the listener in vain."""
+_CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"
+_CONVERSION = (".if version_atleast(3.1.1)", f"{_CONVERSION_KEYWORD} pre-3.1-bug", ".endif")
+"""Without this setting, HAProxy warns about every script. Its default value changes no other script."""
+_STATE_FETCH = re.compile(
+    r"\b(?:(?:nbsrv|be_conn_free|connslots)\b(?:\((?P<counted>[^)]*))?|(?P<one>srv_is_up)\((?:([^/)]*)/)?)"
+)
+"""Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
 _LOAD_LINE = re.compile(rb"(?m)^[ \t]*lua-load '[^'\n]*/%s'$" % re.escape(COPY_NAME.encode()))
 
 
-def global_lines(directory: str) -> tuple[str, ...]:
-    """Return the lines that load the script from `directory`, the directory of haproxy.cfg."""
+class StateFetch(NamedTuple):
+    """A `line` that tests whether the servers of `backend` are UP: all of them if it `counts_servers`."""
+
+    backend: str
+    line: Line
+    counts_servers: bool
+
+
+def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
+    """Yield the operator's tests of whether servers are UP. The rules of `wait_for_server` do not count."""
+    for section in sections:
+        for line in section.lines:
+            if BACKEND_ACTION in line.words or WILL_WAIT_ACTION in line.words:
+                continue
+            for fetch in _STATE_FETCH.finditer(" ".join(line.words)):
+                yield StateFetch(fetch["counted"] or fetch[3] or section.name, line, not fetch["one"])
+
+
+def global_lines(directory: str, keywords: Container[str]) -> tuple[str, ...]:
+    """Return the lines that load the script from `directory`. The operator's lines start with `keywords`."""
+    has_conversion = _CONVERSION_KEYWORD in keywords
     return (
         ".if !feature(LUA)",
         '.alert "wait_for_server needs an HAProxy with Lua: install such a build, or remove the setting"',
         ".endif",
+        *(() if has_conversion else _CONVERSION),
         _load_line(Path(directory, COPY_NAME)),
     )
 
 
-def wait_rule(seconds: float) -> str:
-    """Return the rule of a backend whose requests wait for up to `seconds`."""
-    return f"http-request {ACTION} {round(seconds * 1000)} if {{ nbsrv eq 0 }}"
-
-
 def waits_for_server(proxy: Proxy) -> bool:
     """Return whether the requests of `proxy` wait while it has no server."""
-    return proxy.find("http-request", ACTION) is not None
+    rules = ("http-request", BACKEND_ACTION), NO_SERVER_RULE.split()
+    return any(proxy.find(*words) is not None for words in rules)
 
 
 def loads_script(content: bytes) -> bool:

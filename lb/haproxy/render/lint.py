@@ -48,6 +48,13 @@ def health_check_note(renderer: ConfigRenderer, plan: Plan) -> str:
     return f"no HTTP check in backend {', '.join(found)}: {advice}" if found else ""
 
 
+def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:
+    """Yield a note for each backend of `plan` in which `wait_for_server` covers only some requests."""
+    for name, waiting in renderer.waiting_in(plan).items():
+        if waiting.limitation:
+            yield f"wait_for_server in backend {name}: {waiting.limitation}"
+
+
 def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
     """Return a note for each ring backing file, which HAProxy renames when it validates a configuration."""
     return tuple(

@@ -39,6 +39,7 @@ from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.haproxy.render.verify_output import inspect
+from lb.haproxy.render.waiting import DEFAULTS_LINES, Waiting, listener_section, plan_waiting
 from lb.policy.plan import Backend, Plan, Server
 
 
@@ -55,6 +56,7 @@ class ManagedBlockRenderer:
         "_has_weights",
         "_state",
         "_variable",
+        "_waiting",
         "base",
         "file",
         "protections",
@@ -86,8 +88,10 @@ class ManagedBlockRenderer:
         self.file = file = UserConfig(blank_managed_lines(content), files)
         self._above = count_user_lines_above(content)
         self.proxies: Mapping[str, Proxy] = {name: file.proxy(name) for name in backends}
+        self._waiting = _plan_waiting(self.proxies, config, file)
         self.protections: Mapping[str, Protection] = {
-            name: _protect(proxy, config, file) for name, proxy in self.proxies.items()
+            name: _protect(proxy, config, file, self._waiting.get(name, Waiting()))
+            for name, proxy in self.proxies.items()
         }
         self.servers: tuple[ServerAddress, ...] = tuple(
             server for server in configured_servers(self.base) if server.name.backend in self.proxies
@@ -106,7 +110,8 @@ class ManagedBlockRenderer:
             and not file.is_known
         )
         point, lines = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
-        script = wait_for_server.global_lines(config.directory) if config.has_waits else ()
+        keywords = {line.words[0] for line in file.global_lines()}
+        script = wait_for_server.global_lines(config.directory, keywords) if config.has_waits else ()
         self._global = point, (*lines, *script)
 
     def render(self, plan: Plan) -> bytes:
@@ -116,17 +121,19 @@ class ManagedBlockRenderer:
             ConfigError: the last line of the file is truncated.
         """
         point, lines = self._global
-        parts = {
-            self._above[point.above]: make_managed_block(
-                (*lines, f"setenv {self._variable} {BLANK_DIGEST}"), point.indent
-            )
-        }
+        lines += (f"setenv {self._variable} {BLANK_DIGEST}", *listener_section(self._waiting.values()))
+        parts = {self._above[point.above]: make_managed_block(lines, point.indent)}
+        for defaults in self.file.editable_defaults() if self._waiting else ():
+            if defaults.is_http and defaults.find("option", "abortonclose") is None:
+                point = self.file.end_of(defaults.section)
+                parts[self._above[point.above]] = make_managed_block(DEFAULTS_LINES, point.indent)
         for backend in self._managed_servers(plan).backends:
             proxy, protection = self.proxies[backend.name], self.protections[backend.name]
             has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
             servers = [self._server_line(s, protection, has_weight=has_weights) for s in backend.servers]
             end = (*protection.lines, *self._state, *servers)
-            rules_point, end_point = self.file.rules_point(proxy.section), self.file.end_of(proxy.section)
+            rules_point = self.file.rules_point(proxy.section, with_responses=backend.name in self._waiting)
+            end_point = self.file.end_of(proxy.section)
             if rules_point == end_point:
                 end = (*protection.rules, *end)
             else:
@@ -142,6 +149,10 @@ class ManagedBlockRenderer:
             return ("the lines outside the managed blocks differ from the user-managed file",)
         reference = extract_managed_lines(self.render(plan.emptied()))
         return inspect(extract_managed_lines(content), reference, self._managed_servers(plan))
+
+    def waiting_in(self, plan: Plan) -> Mapping[str, Waiting]:
+        """Return how the requests of each backend of `plan` wait, if they do."""
+        return {each.name: self._waiting[each.name] for each in plan.backends if each.name in self._waiting}
 
     def _managed_servers(self, plan: Plan) -> Plan:
         """Return `plan` without the servers that already have a ``server`` line written by the operator."""
@@ -163,17 +174,18 @@ class ManagedBlockRenderer:
         return f"server {server.name} {server.address} id {server.id}{weight}{check}{cookie}"
 
 
-def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig) -> Protection:
+def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig, waiting: Waiting) -> Protection:
     """Return the lines to add to a backend, except any that could override a setting in another file."""
-    protection = protect(proxy, retry_non_idempotent=config.retry_non_idempotent)
-    waiting = _wait_rules(proxy, config)
-    protection = replace(protection, rules=(*protection.rules, *waiting))
+    protection = protect(
+        proxy, retry_non_idempotent=config.retry_non_idempotent, marks_down=waiting.uses_listener
+    )
+    protection = replace(protection, rules=(*protection.rules, *waiting.lines))
     if not file.is_known and not proxy.has_defaults:
         limitation = (
             "only servers are added: this file has no defaults, and haproxy's other files are unknown"
         )
         steering = tuple(line for line in protection.lines if line.startswith("use-server"))
-        return replace(protection, rules=waiting, lines=steering, lacks=(limitation,))
+        return replace(protection, rules=waiting.lines, lines=steering, lacks=(limitation,))
     default_servers = [line for line in proxy.effective_lines if line.words[0] == "default-server"]
     if not any(line.file for line in default_servers):
         return protection
@@ -183,13 +195,12 @@ def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig) -> Protection
     return replace(protection, lines=(f"default-server {repeated}", *protection.lines))
 
 
-def _wait_rules(proxy: Proxy, config: RenderConfig) -> tuple[str, ...]:
-    name = proxy.section.name
-    if not (seconds := config.wait_of(name)):
-        return ()
-    if not proxy.is_http:
-        raise ConfigError(f"wait_for_server needs HTTP mode: set it to 'off' in [lb.backend.{name}]")
-    return (wait_for_server.wait_rule(seconds),)
+def _plan_waiting(proxies: Mapping[str, Proxy], config: RenderConfig, file: UserConfig) -> dict[str, Waiting]:
+    waits = {name: config.wait_of(name) for name in proxies}
+    for name, proxy in proxies.items():
+        if waits[name] and not proxy.is_http:
+            raise ConfigError(f"wait_for_server needs HTTP mode: set it to 'off' in [lb.backend.{name}]")
+    return plan_waiting(proxies.values(), waits, file.all_sections, config.directory)
 
 
 def _global_part(

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.policy.plan import PlanConfig, Registration, ServerKey
@@ -63,5 +64,6 @@ def _former_name(managed: ParsedConfig, config: PlanConfig) -> str | None:
     another application, and must not get the requests of the remaining backend.
     """
     names = [section.name for section in managed.sections if section.keyword == "backend" and section.lines]
+    names = [name for name in names if name != WAIT_NAME]
     is_only_backend = len(names) == len(config.backends) == 1 and config.backend_tag is None
     return (names[0] or None) if is_only_backend else None

@@ -87,8 +87,9 @@ def test_timeout_maintenance_and_off_answer_503_and_waiting_needs_no_gossip_lb(s
 
 
 def test_waiting_requests_leave_half_of_the_connections_to_other_backends(site):
+    """Each waiting request has two connections."""
     routes = '[lb.routes]\n"/dead" = "dead"\n"*" = "web"\n'
-    balancer = site.add_balancer(f'{WAITING}{routes}[lb.haproxy]\nglobal_lines = ["maxconn 20"]\n')
+    balancer = site.add_balancer(f'{WAITING}{routes}[lb.haproxy]\nglobal_lines = ["maxconn 40"]\n')
     site.add_host(application=STATIC)
     site.wait_until_idle()
     with ExitStack() as clients:

@@ -38,7 +38,7 @@ def view(at: float, web: Counters, a: Counters | None = None, b: Counters = ZERO
         name: server(responses, errors, started=responses + unanswered, faults=unanswered)
         for name, (responses, errors, unanswered) in ((A, a or web), (B, b))
     }
-    return WorkerView(WorkerIdentity(pid, 0), at, servers, {"web": BackendView(*web)})
+    return WorkerView(WorkerIdentity(pid, 0), at, servers, {"web": BackendView(*web, started=web[0])})
 
 
 def observed(*views: WorkerView) -> ErrorRates:
@@ -272,6 +272,12 @@ def test_totals_survive_reloads(steps):
         counter, expected = (each + Responses(good + bad, bad) for each in (counter, expected))
         rates.observe(view(at / 3, (counter.total, counter.errors, 0), pid=pid))
         assert rates.total(A) == rates.total("web") == rates.recent(A, at / 3) == expected
+
+
+def test_backend_counters_that_are_too_low_for_a_moment_count_nothing_twice():
+    counters = (BackendView(10, 2, 0, 10), BackendView(9, 1, 0, 11), BackendView(11, 2, 0, 12))
+    views = (WorkerView(WorkerIdentity(1, 0), at, {}, {"web": each}) for at, each in enumerate(counters, 1))
+    assert observed(view(0, ZERO), *views).total("web") == Responses(11, 2)
 
 
 def test_counters_that_start_again_in_the_same_worker_are_added():

@@ -3,10 +3,12 @@
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.wait_for_server import loads_script, wait_rule
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.config.wait_for_server import loads_script, waits_for_server
 from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.lint import waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template
+from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 WAITING = RenderConfig(wait_for_server="30s")
@@ -20,18 +22,109 @@ def own_file(config: RenderConfig) -> bytes:
     return ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), config).render(plan("a"))
 
 
+def waits(content: bytes) -> bool:
+    return any(map(waits_for_server, parse_config(content).proxies.values()))
+
+
+def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> ManagedBlockRenderer:
+    text = (
+        f"defaults all\n  mode http\n  timeout connect 5s\n  timeout server 1m\n  {defaults}\n"
+        f"frontend site\n  bind :80\n  {frontend}\nbackend nodes\n  {backend}\n"
+    )
+    return ManagedBlockRenderer(text.encode(), ("nodes",), WAITING)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        {"frontend": "monitor fail if { nbsrv(nodes) lt 1 }"},
+        {"frontend": "use_backend spare if { connslots(nodes) eq 0 }"},
+        {"defaults": "option allbackups"},
+        {"defaults": "http-request add-header A b"},
+        {"backend": "server sorry 10.0.0.9:80 backup"},
+        {"backend": "default-server track other/a"},
+        {"backend": "redirect scheme https unless { ssl_fc }"},
+        {"backend": "http-request set-timeout server 5m"},
+        {"backend": "use-server a if { var(txn.shard) -m str a }"},
+        {"backend": "http-response set-header A %s/%[var(txn.a)]"},
+    ],
+    ids=str,
+)
+def test_line_that_the_listener_would_change_keeps_a_single_rule_and_is_named(lines):
+    renderer = with_lines(**lines)
+    content = renderer.render(plan("a"))
+    assert waits(content)
+    assert b"lb:wait" not in content
+    assert b"mark-down" not in content
+    (note,) = waiting_notes(renderer, plan("a"))
+    assert f"backend nodes: because of '{next(iter(lines.values()))}'" in note
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        {},
+        {"frontend": "use_backend spare if { srv_is_up(nodes/a) }"},
+        {"frontend": "monitor fail if { nbsrv(other) lt 1 }"},
+        {"defaults": "option allbackups", "backend": "no option allbackups"},
+        {"backend": "http-response set-header A %[var(txn.a)]"},
+    ],
+    ids=str,
+)
+def test_other_lines_leave_the_listener_in_place(lines):
+    renderer = with_lines(**lines)
+    assert b"listen lb:wait" in renderer.render(plan("a"))
+    assert not list(waiting_notes(renderer, plan("a")))
+
+
+@pytest.mark.parametrize(
+    ("line", "added"),
+    [
+        ("timeout queue 1s", "timeout queue 30000"),
+        ("timeout connect 1m", "timeout queue"),
+        ("no option abortonclose", "abortonclose\n  timeout"),
+        ("default-server on-error fail-check", "mark-down"),
+        ("default-server on-marked-down shutdown-sessions", "mark-down"),
+        ("timeout server 0", "set-timeout"),
+        ("use_backend other", "set-timeout"),
+    ],
+)
+def test_choice_of_the_operator_is_not_overridden(line, added):
+    assert added.encode() in with_lines().render(plan("a"))
+    assert added.encode() not in with_lines(line).render(plan("a"))
+
+
+def test_backup_server_cancels_the_options_that_suit_only_real_servers():
+    content = with_lines("default-server ssl verify none check agent-check").render(plan("a"))
+    assert b" no-agent-check no-check no-ssl " in content
+
+
+def test_sites_that_share_a_network_and_a_path_have_their_own_listeners():
+    def sockets(port: int) -> set[bytes]:
+        config = RenderConfig(wait_for_server="30s", frontends=(Frontend(binds=(f":{port}",)),))
+        return {word for word in generated(config).split() if word.startswith(b"abns@")}
+
+    assert len(sockets(80) | sockets(81)) == 2
+
+
+def test_conversion_of_booleans_is_left_to_an_operator_who_has_set_it():
+    line = "tune.lua.bool-sample-conversion normal"
+    assert b"pre-3.1-bug" in generated(WAITING)
+    assert b"pre-3.1-bug" not in generated(RenderConfig(wait_for_server="30s", global_lines=(line,)))
+
+
 @pytest.mark.parametrize("render", [generated, own_file])
 def test_script_is_loaded_only_if_a_backend_waits(render):
     assert not loads_script(render(RenderConfig()))
     assert loads_script(render(WAITING))
-    assert wait_rule(30).encode() in render(WAITING)
+    assert waits(render(WAITING))
 
 
 @pytest.mark.parametrize("render", [generated, own_file])
 def test_backend_can_turn_the_wait_off(render):
     off = BackendSettings(wait_for_server="off")
     config = RenderConfig(wait_for_server="30s", backend={"nodes": off, "web": off})
-    assert wait_rule(30).encode() not in render(config)
+    assert not waits(render(config))
 
 
 @pytest.mark.parametrize("value", ["soon", "11m", "1s\n    bind :1"])

@@ -1,0 +1,267 @@
+"""With `wait_for_server`, a request that no server has received waits, and then acts like any other."""
+
+import json
+import subprocess
+import time
+
+import pytest
+import trio
+
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.process.master_process import version_of
+from lb.policy.view import ServerName
+from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, USER_CONFIG, WaitingSite
+from tests.support.waiting import TIMEOUT, eventually
+
+pytestmark = pytest.mark.haproxy
+
+RULES = (
+    r"http-request replace-path ^/[^/]*(/.*) \1",
+    "http-request add-header X-Client %[src]",
+    "http-request set-var(txn.method) method",
+    "http-response add-header X-Method %[var(txn.method)]",
+    "http-after-response add-header X-Server %s",
+    "cookie SRV insert indirect nocache dynamic",
+    "dynamic-cookie-key key",
+)
+UPGRADE = (
+    b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+    b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+)
+
+
+@pytest.fixture(params=KINDS)
+def any_site(request, tmp_path_factory):
+    with WaitingSite(tmp_path_factory.mktemp("w"), request.param) as site:
+        yield site
+
+
+@pytest.fixture
+def generated(tmp_path_factory):
+    with WaitingSite(tmp_path_factory.mktemp("w"), "generated") as site:
+        yield site
+
+
+@pytest.fixture
+def user_managed(tmp_path_factory):
+    with WaitingSite(tmp_path_factory.mktemp("w"), "user-managed") as site:
+        yield site
+
+
+def test_request_waits_after_its_connection_attempts_have_failed(any_site):
+    any_site.start(servers="abc")
+    any_site.crash(is_noticed=False)
+    reply = any_site.send("POST", body=b"order")
+    any_site.expect_waiting(1)
+    any_site.applications["b"].start()
+    assert reply.result().status == 200
+    assert any_site.applications["b"].paths == ["/"]
+
+
+def test_waited_request_and_its_response_equal_those_without_a_wait(any_site):
+    any_site.start(*RULES)
+
+    def send():
+        return any_site.send("POST", "/one/two/three?q", b"order", {"X-Forwarded-For": "192.0.2.1"})
+
+    direct = send().result()
+    seen = json.loads(direct.body)
+    assert seen["path"] == "/two/three?q"
+    assert ["x-client", CLIENT] in seen["headers"]
+    assert [value[:4] for name, value in direct.headers if name == "set-cookie"] == ["SRV=", "app="]
+    assert any_site.after_waiting(send) == direct
+
+
+@pytest.mark.parametrize("option", ["header X-Real-IP", "except 127.0.0.0/8", "except 10.0.0.0/8", "if-none"])
+def test_each_form_of_forwardfor_adds_its_header_once(user_managed, option):
+    user_managed.start(user_config=USER_CONFIG.replace("forwardfor", f"forwardfor {option}"))
+
+    def send():
+        return user_managed.send(headers={"X-Forwarded-For": "192.0.2.1"})
+
+    direct = send().result()
+    assert user_managed.after_waiting(send) == direct
+
+
+def test_request_waits_through_reloads_for_a_server_of_the_last_worker(any_site):
+    any_site.start(*RULES)
+    any_site.crash()
+    reply = any_site.send("POST", "/one/two/three", b"order")
+    for _ in range(2):
+        any_site.expect_waiting(1)
+        any_site.reload()
+    any_site.expect_waiting(1)
+    any_site.reload(["b"])
+    waited = reply.result()
+    assert any_site.applications["b"].paths == ["/two/three"]
+    waited.headers.remove(("connection", "close"))  # as after each response of an old worker
+    assert waited == any_site.send("POST", "/one/two/three", b"order").result()
+
+
+def test_large_upload_waits(generated):
+    generated.start()
+    body = bytes(range(250)) * 120_000
+
+    def send():
+        return generated.send("POST", body=body)
+
+    direct = send().result()
+    assert generated.after_waiting(send) == direct
+
+
+@pytest.mark.needs("curl")
+def test_http2_request_waits(generated):
+    generated.start(*RULES)
+    url = "http://{}:{}/one/two".format(*generated.address)
+    command = ["curl", "-qsi", "--noproxy", "*", "--http2-prior-knowledge", "-d", "order", url]
+
+    def send():
+        return generated.pool.submit(subprocess.check_output, command, timeout=TIMEOUT)
+
+    direct = send().result()
+    assert direct.startswith(b"HTTP/2 200")
+    assert sorted(generated.after_waiting(send).splitlines()) == sorted(direct.splitlines())
+
+
+def test_websocket_waits_beyond_the_timeouts_of_client_and_server(generated):
+    generated.start(timeout_client="500ms", timeout_server="500ms")
+    generated.crash()
+    client = generated.connect()
+    client.sendall(UPGRADE)
+    generated.expect_waiting(1)
+    time.sleep(1.2)
+    generated.expect_waiting(1)
+    # A slow machine must not reach these short timeouts later, so only the wait is tested with them.
+
+
+def test_websocket_works_after_a_wait(generated):
+    generated.start()
+    generated.crash()
+    client = generated.connect()
+    client.sendall(UPGRADE)
+    generated.expect_waiting(1)
+    generated.applications["a"].start()
+    with client.makefile("rb") as stream:
+        assert stream.readline().startswith(b"HTTP/1.1 101")
+        while stream.readline().strip():
+            pass
+        client.sendall(b"hello\n")
+        assert stream.readline() == b"hello\n"
+
+
+def test_server_timeout_applies_with_and_without_a_wait(any_site):
+    any_site.start("timeout server 300ms")
+
+    def send():
+        return any_site.send(path="/hang")
+
+    assert send().result().status == 504
+    assert any_site.after_waiting(send).status == 504
+
+
+@pytest.mark.parametrize("size", [5, 40_000])
+def test_request_of_a_client_that_has_given_up_never_runs(any_site, size):
+    any_site.start()
+    any_site.crash()
+    client = any_site.connect()
+    client.sendall(b"POST /abandoned HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % size + bytes(size))
+    any_site.expect_waiting(1)
+    client.close()
+    any_site.expect_waiting(0)
+    any_site.applications["a"].start()
+    assert any_site.send().result().status == 200
+    assert any_site.applications["a"].paths == ["/"]
+
+
+def test_abandoned_request_never_runs_after_failed_connection_attempts(any_site):
+    if (2, 7) <= version_of("haproxy") < (3, 2):
+        pytest.skip("this HAProxy does not notice a closed connection while a rule waits")
+    any_site.start()
+    any_site.crash(is_noticed=False)
+    client = any_site.connect()
+    client.sendall(b"POST /abandoned HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\norder")
+    any_site.expect_waiting(1)
+    client.close()
+    any_site.expect_waiting(0)
+    assert any_site.applications["a"].paths == []
+
+
+def test_waited_post_is_not_repeated_after_a_server_has_received_it(any_site):
+    any_site.start()
+    assert any_site.after_waiting(lambda: any_site.send("POST", "/close", b"order")).status == 502
+    assert any_site.applications["a"].paths == ["/close"]
+
+
+def test_wait_ends_with_the_response_of_a_backend_without_servers(any_site):
+    page = 'http-error status 503 content-type text/plain string "back soon"'
+    any_site.start(page, *RULES[-2:], wait="200ms")
+    any_site.crash()
+    reply = any_site.send().result()
+    assert (reply.status, reply.body) == (503, b"back soon")
+    assert "set-cookie" not in dict(reply.headers)
+
+
+def test_rule_that_always_chooses_the_listener_ends_in_an_error(generated):
+    generated.start(f"use-server {WAIT_NAME} if TRUE")
+    assert generated.send().result().status == 503
+
+
+def test_requests_wait_in_the_queue_of_a_busy_server(generated):
+    generated.start("default-server maxconn 1", timeout_connect="200ms")
+    blocking = generated.connect()
+    blocking.sendall(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
+    eventually(lambda: generated.applications["a"].paths)
+    reply = generated.send()
+    eventually(lambda: generated.row("BACKEND")["qcur"] == "1")
+    time.sleep(0.5)
+    assert generated.row("BACKEND")["qcur"] == "1"
+    generated.crash()
+    generated.ask("shutdown sessions server web/a")
+    generated.applications["a"].start()
+    assert reply.result().status == 200
+
+
+def test_other_requests_of_a_listen_section_do_not_wait(user_managed):
+    sections = "backend api\n    http-request return status 200\nlisten web\n    bind {bind}\n"
+    user_managed.start(
+        "http-request deny if { path /denied }",
+        "stats uri /stats",
+        "use_backend api if { path /api }",
+        user_config=USER_CONFIG[: USER_CONFIG.index("frontend")] + sections,
+    )
+    user_managed.crash()
+    reply = user_managed.send()
+    user_managed.expect_waiting(1)
+    statuses = [user_managed.send(path=path).result().status for path in ("/api", "/stats", "/denied")]
+    assert statuses == [200, 200, 403]
+    user_managed.applications["a"].start()
+    assert reply.result().status == 200
+
+
+def test_monitor_of_the_operator_fails_while_requests_wait(user_managed):
+    monitor = "monitor-uri /up\n    monitor fail if { nbsrv(web) eq 0 }\n    default_backend"
+    user_managed.start(user_config=USER_CONFIG.replace("default_backend", monitor))
+    user_managed.crash()
+    reply = user_managed.send()
+    eventually(lambda: user_managed.row("BACKEND")["scur"] == "1")
+    assert user_managed.send(path="/up").result().status == 503
+    user_managed.applications["a"].start()
+    assert reply.result().status == 200
+
+
+@pytest.mark.needs("root")
+def test_request_waits_in_a_chroot(user_managed):
+    chroot = f"chroot {user_managed.files.directory}\n    user nobody"
+    user_managed.start(user_config=USER_CONFIG.replace("zero-warning", chroot))
+    assert user_managed.after_waiting(user_managed.send).status == 200
+
+
+def test_view_omits_the_listener_and_counts_each_request_once(generated):
+    generated.start("timeout server 300ms")
+    assert generated.after_waiting(generated.send).status == 200
+    assert generated.after_waiting(lambda: generated.send(path="/hang")).status == 504
+    eventually(lambda: generated.row("BACKEND")["scur"] == "0")
+    view = trio.run(generated.files.haproxy.observer.view)
+    assert list(view.servers) == [ServerName("web", "a")]
+    assert {name: (each.responses, each.errors) for name, each in view.backends.items()} == {"web": (2, 1)}
+    assert list(trio.run(generated.files.haproxy.runtime.table).addresses) == [ServerName("web", "a")]

@@ -1,0 +1,222 @@
+"""A real HAProxy whose requests wait, without gossip-lb, and an application that reports what it receives."""
+
+import csv
+import json
+import signal
+import socket
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from hashlib import sha256
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lb.haproxy.api.blocking_socket import send_command
+from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.renderer import Renderer
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
+from tests.support.waiting import TIMEOUT, eventually
+
+CLIENT = f"{HOST}7"
+OLD_TEMPLATE = Path(__file__).parents[3] / "compat/files/template-a4489ae.j2"
+KINDS = ("generated", "template of 0.5.0", "user-managed")
+USER_CONFIG = """global
+    zero-warning
+    maxconn 1000
+defaults
+    mode http
+    timeout connect 4s
+    timeout client 50s
+    timeout server 50s
+    option forwardfor
+frontend site
+    bind {bind}
+    default_backend web
+backend web
+"""
+
+
+class Reply(NamedTuple):
+    status: int
+    headers: list[tuple[str, str]]
+    body: bytes
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def respond(self):
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.paths.append(self.path)
+        self.close_connection = True
+        if self.headers.get("Upgrade"):
+            self.wfile.write(b"HTTP/1.1 101 Switching\r\nConnection: upgrade\r\nUpgrade: websocket\r\n")
+            self.wfile.write(b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n")
+            self.wfile.write(self.rfile.readline())
+        elif self.path.endswith("/hang"):
+            self.rfile.read()
+        elif not self.path.endswith("/close"):
+            seen = {
+                "path": self.path,
+                "headers": sorted(self.headers.items()),
+                "body": sha256(body).hexdigest(),
+            }
+            text = json.dumps(seen).encode()
+            head = f"HTTP/1.1 200 OK\r\nSet-Cookie: app=1\r\nConnection: close\r\nContent-Length: {len(text)}"
+            self.wfile.write(f"{head}\r\n\r\n".encode() + text)
+
+    do_GET = do_POST = respond  # noqa: N815 - the base class chooses the names
+
+    def log_message(self, *_):
+        pass
+
+
+class Application:
+    """A web server that can stop and start again. `paths` has the path of each request that it has run."""
+
+    def __init__(self):
+        self.port = free_port()
+        self.paths = []
+        self._server = None
+
+    def start(self):
+        self._server = ThreadingHTTPServer((HOST, self.port), _Handler, bind_and_activate=False)
+        self._server.paths, self._server.request_queue_size = self.paths, 512
+        self._server.server_bind()
+        self._server.server_activate()
+        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
+
+    def stop(self):
+        if self._server is not None:
+            self._server.shutdown()
+            self._server.socket.close()
+            self._server = None
+
+
+class WaitingSite(ExitStack):
+    """One HAProxy with the backend `web`. Leaving the block stops all processes."""
+
+    def __init__(self, directory, kind):
+        super().__init__()
+        self.files = HAProxySite(directory)
+        self.kind = kind
+        self.address = HOST, self.files.port
+        self.applications = {}
+        self.pool = self.enter_context(ThreadPoolExecutor(64))
+        self.log = directory / "log"
+
+    def start(self, *lines, wait="5m", servers=("a",), user_config=USER_CONFIG, **settings):
+        """Start HAProxy and the `servers`. `lines` are the operator's lines in the backend."""
+        config = replace(
+            self.files.render_config, wait_for_server=wait, directory=str(self.files.directory), **settings
+        )
+        if self.kind == "user-managed":
+            text = user_config.replace("{bind}", f"{HOST}:{self.files.port}")
+            text += "".join(f"    {line}\n" for line in lines)
+            self.files.renderer = ManagedBlockRenderer(text.encode(), ["web"], config)
+        else:
+            config = replace(config, backend={"web": BackendSettings(lines=lines)})
+            template = None if self.kind == "generated" else OLD_TEMPLATE.read_text()
+            self.files.renderer = Renderer(config, template)
+        (self.files.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
+        self.files.sockets.state_file.write_bytes(EMPTY_STATE)
+        self._write(servers)
+        command = ["haproxy", "-W", "-f", str(self.files.config)]
+        self.haproxy = subprocess.Popen(command, stdout=self.enter_context(self.log.open("w")), stderr=-2)
+        self.callback(self._stop)
+        eventually(lambda: self.row("BACKEND"), what=self.log.read_text)
+
+    def _write(self, servers):
+        for name in servers:
+            if name not in self.applications:
+                application = self.applications[name] = Application()
+                self.callback(application.stop)
+                application.start()
+        self.files.config.write_bytes(
+            self.files.content({name: self.applications[name].port for name in servers})
+        )
+
+    def _stop(self):
+        def has_ended():
+            self.haproxy.terminate()  # a master misses signals during a reload
+            return self.haproxy.poll() is not None
+
+        eventually(has_ended)
+
+    def reload(self, servers=()):
+        """Reload HAProxy with other `servers`."""
+        self._write(servers)
+        before = self._worker()
+        master = Path(f"/proc/{self.haproxy.pid}/cmdline")
+        eventually(lambda: master.read_bytes() and self._catches_reload())
+        self.haproxy.send_signal(signal.SIGUSR2)
+        eventually(lambda: self._worker() not in (before, None), what=self.log.read_text)
+
+    def _catches_reload(self):
+        fields = dict(
+            line.split(":\t")
+            for line in Path(f"/proc/{self.haproxy.pid}/status").read_text().splitlines()
+            if ":\t" in line
+        )
+        bit = 1 << (signal.SIGUSR2 - 1)
+        return int(fields["SigCgt"], 16) & bit and not int(fields["SigBlk"], 16) & bit
+
+    def _worker(self):
+        return next((line for line in self.ask("show info").splitlines() if line.startswith("Pid:")), None)
+
+    def ask(self, command):
+        with suppress(OSError):
+            return send_command(self.files.sockets.admin, command, TIMEOUT)
+        return ""
+
+    def row(self, name, proxy="web"):
+        """Return a row of ``show stat``, or an empty dict."""
+        rows = csv.DictReader(self.ask("show stat").removeprefix("# ").splitlines())
+        return next((row for row in rows if (row["pxname"], row["svname"]) == (proxy, name)), {})
+
+    def crash(self, *, is_noticed=True):
+        """Stop all applications. Unless `is_noticed`, HAProxy learns of that only from a request."""
+        for name in self.applications:
+            eventually(lambda name=name: self.row(name)["check_status"] == "L4OK")
+        for application in self.applications.values():
+            application.stop()
+        for name in self.applications if is_noticed else ():
+            self.ask(f"set server web/{name} health down")
+
+    def expect_waiting(self, count):
+        eventually(lambda: self.row("FRONTEND", WAIT_NAME).get("scur") == str(count), what=self.log.read_text)
+
+    def connect(self):
+        return self.enter_context(socket.create_connection(self.address, TIMEOUT, (CLIENT, 0)))
+
+    def send(self, method="GET", path="/", body=None, headers=()):
+        """Send a request, and return the future of its `Reply`."""
+
+        def exchange():
+            connection = HTTPConnection(*self.address, TIMEOUT, (CLIENT, 0))
+            try:
+                connection.request(method, path, body, dict(headers))
+                response = connection.getresponse()
+                found = sorted((name.lower(), value) for name, value in response.getheaders())
+                return Reply(response.status, found, response.read())
+            finally:
+                connection.close()
+
+        return self.pool.submit(exchange)
+
+    def after_waiting(self, send):
+        """Crash the application, call `send`, start the application, and return the result of `send`."""
+        self.crash()
+        pending = send()
+        self.expect_waiting(1)
+        self.applications["a"].start()
+        return pending.result()
