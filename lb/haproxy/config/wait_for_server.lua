@@ -3,7 +3,8 @@
 local POLL_MS = 100
 local MAX_PER_BACKEND = 1000
 local MAX_PASSES = 32 -- through the listener; each reload and each failed release adds one
-local RELEASE_GAP_MS, MAX_RELEASE_MS = 20, 5000
+local RELEASE_GAP_MS, MAX_RELEASE_MS = 40, 10000
+local FEW_REQUESTS = 8
 local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads to the listener
 local ID_HEADER = "X-Gossip-Wait"
 local ALL = "*" -- counts the requests of all backends
@@ -47,8 +48,9 @@ local function release_time(backend)
     return math.min(at, now_ms() + MAX_RELEASE_MS)
 end
 
--- Return true soon after can_end does, or false at the deadline.
-local function wait(backend, deadline, can_end)
+-- Return true once can_end does and it is this request's turn, or false at the deadline.
+-- Servers that keep up need no turns. requests_at_servers shows that.
+local function wait(backend, deadline, can_end, requests_at_servers)
     local counted_in, release_at
     while now_ms() < deadline do
         if counted_in ~= current_second() then
@@ -56,17 +58,17 @@ local function wait(backend, deadline, can_end)
             counts[backend] = (counts[backend] or 0) + 1
             counts[ALL] = (counts[ALL] or 0) + 1
         end
-        local delay = POLL_MS
-        if can_end() then
+        if not can_end() then
+            release_at = nil
+        elseif requests_at_servers() < FEW_REQUESTS then
+            return true
+        else
             release_at = release_at or release_time(backend)
-            delay = math.min(POLL_MS, release_at - now_ms())
-            if delay <= 0 then
+            if now_ms() >= release_at then
                 return true
             end
-        else
-            release_at = nil
         end
-        core.msleep(delay) -- never 0, which crashes HAProxy 3.0
+        core.msleep(POLL_MS) -- never 0, which crashes HAProxy 3.0
     end
     return can_end()
 end
@@ -99,10 +101,14 @@ local function wait_in_listener(txn, timeout_ms)
         return is_old_worker or has_client_gone() or txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
     end
 
+    local function requests_at_servers()
+        return txn.f:be_conn(backend) - txn.f:srv_conn(backend .. "/lb:wait")
+    end
+
     if passes > MAX_PASSES or not may_wait(backend, 2) then
         return
     end
-    if wait(backend, deadline, can_end) and not has_client_gone() then
+    if wait(backend, deadline, can_end, requests_at_servers) and not has_client_gone() then
         txn:unset_var("txn.lb_no_server")
     end
 end
@@ -110,10 +116,17 @@ end
 -- The rule of a backend that cannot use the listener.
 local function wait_in_backend(txn, timeout_ms)
     local backend = txn.f:be_name()
+
+    local function has_server()
+        return txn.f:nbsrv(backend) > 0
+    end
+
+    local function requests_at_servers()
+        return txn.f:be_conn(backend) - waiting(backend)
+    end
+
     if may_wait(backend, 1) then
-        wait(backend, now_ms() + tonumber(timeout_ms), function()
-            return txn.f:nbsrv(backend) > 0
-        end)
+        wait(backend, now_ms() + tonumber(timeout_ms), has_server, requests_at_servers)
     end
 end
 

@@ -206,6 +206,17 @@ def test_rule_that_always_chooses_the_listener_ends_in_an_error(generated):
     assert generated.send().result().status == 503
 
 
+def test_first_server_to_return_does_not_get_all_requests_at_once(generated):
+    generated.start()
+    generated.crash()
+    for _ in range(100):
+        generated.connect().sendall(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
+    generated.expect_waiting(100)
+    generated.applications["a"].start()
+    # A slow machine can only lengthen this time, which would be 0.1 s without turns.
+    assert eventually(lambda: len(generated.applications["a"].paths) == 100) > 2
+
+
 def test_requests_wait_in_the_queue_of_a_busy_server(generated):
     generated.start("default-server maxconn 1", timeout_connect="200ms")
     blocking = generated.connect()

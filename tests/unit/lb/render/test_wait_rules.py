@@ -82,7 +82,7 @@ def test_other_lines_leave_the_listener_in_place(lines):
     [
         ("timeout queue 1s", "timeout queue 30000"),
         ("timeout connect 1m", "timeout queue"),
-        ("no option abortonclose", "abortonclose\n  timeout"),
+        ("no option abortonclose", "abortonclose\n    timeout"),
         ("default-server on-error fail-check", "mark-down"),
         ("default-server on-marked-down shutdown-sessions", "mark-down"),
         ("timeout server 0", "set-timeout"),
