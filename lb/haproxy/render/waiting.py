@@ -53,7 +53,8 @@ _BLOCKING_LINES = (
     *(("http-request", name) for name in ("set-timeout", "set-dst", "set-dst-port")),
     ("redirect",),
 )
-_BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source"))
+_BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source", "crt"))
+"""With ``crt``, the listener would let any local process use HAProxy's client certificate."""
 _CANCELLED_OPTIONS = {"ssl": "no-ssl", "check": "no-check", "agent-check": "no-agent-check"}
 
 

@@ -42,6 +42,7 @@ def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> Man
         {"defaults": "option allbackups"},
         {"defaults": "http-request add-header A b"},
         {"backend": "server sorry 10.0.0.9:80 backup"},
+        {"backend": "default-server ssl crt /client.pem"},
         {"backend": "default-server track other/a"},
         {"backend": "redirect scheme https unless { ssl_fc }"},
         {"backend": "http-request set-timeout server 5m"},
