@@ -123,8 +123,8 @@ def exceeds_limit(situation: Situation) -> bool:
 def next_change(situation: Situation) -> float:
     """Return when the passing of time alone can next change a decision."""
     certificates = (*situation.found, *situation.previous)
-    times = (time for each in certificates for time in (each.not_before, each.overdue_at, each.not_after))
-    return min((time for time in times if time >= situation.now), default=math.inf)
+    changes = ((each.not_before, each.overdue_at, each.handover_at, each.not_after) for each in certificates)
+    return min((time for times in changes for time in times if time >= situation.now), default=math.inf)
 
 
 def _managed_hosts(situation: Situation, served: Iterable[Certificate]) -> frozenset[str]:

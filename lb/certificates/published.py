@@ -11,6 +11,8 @@ from lb.certificates.settings import CertificateSettings
 
 RENEWAL_MARGIN = 1 / 6
 """The part of its lifetime in which a certificate is overdue. ACME clients renew when a third is left."""
+HANDOVER_TIME = 600.0
+"""Seconds before its expiry at which an overdue certificate gives way to any other that is as trusted."""
 
 
 class Trust(IntEnum):
@@ -55,6 +57,11 @@ class Certificate(Struct, frozen=True, kw_only=True):
     def overdue_at(self) -> float:
         """The time from which only `RENEWAL_MARGIN` of the lifetime is left."""
         return self.not_after - (self.not_after - self.not_before) * RENEWAL_MARGIN
+
+    @property
+    def handover_at(self) -> float:
+        """The time from which the certificate is about to expire."""
+        return max(self.overdue_at, self.not_after - HANDOVER_TIME)
 
     def covers(self, host: str) -> bool:
         """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""

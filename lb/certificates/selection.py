@@ -4,9 +4,10 @@ For each name, the best of the certificates that cover it is served, one for eac
 
 1. A valid certificate is better than one that has expired or is not valid yet.
 2. Then the certificate that more clients trust is better (`Trust`).
-3. Then the certificate that expires last is better.
+3. Then a certificate that is not about to expire is better, so that HAProxy is reloaded before it does.
+4. Then the certificate that expires last is better.
 
-A certificate that loses by rule 1 or 2 is not served for that name, even if its key type is different or its
+A certificate that loses by rules 1 to 3 is not served for that name, even if its key type is different or its
 name is more exact. The crt-list tells HAProxy the result, so the order of the list does not matter.
 
 A served certificate is *kept* when its file is damaged, replaced or gone. It stays a candidate for each name
@@ -18,9 +19,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from lb.certificates.published import Certificate, FailedOrder, Origin, Trust, format_time, wildcard_for
-
-__all__ = ["FailedOrder", "best_for", "defect", "format_time", "keep", "select"]
+from lb.certificates.published import Certificate, Origin, Trust, format_time, wildcard_for
 
 
 def keep(
@@ -96,8 +95,8 @@ def defect(certificate: Certificate, now: float) -> str | None:
     }.get(certificate.trust)
 
 
-def _quality(certificate: Certificate, now: float) -> tuple[bool, Trust]:
-    return certificate.is_valid_at(now), certificate.trust
+def _quality(certificate: Certificate, now: float) -> tuple[bool, Trust, bool]:
+    return certificate.is_valid_at(now), certificate.trust, now < certificate.handover_at
 
 
 def _replaces(new: Certificate, old: Certificate, now: float) -> bool:

@@ -65,6 +65,14 @@ def test_certificate_that_clients_reject_is_served_only_for_names_without_anothe
     assert select([bad, good], NOW) == (good, replace(bad, names=("example",)))
 
 
+@pytest.mark.parametrize("key_type", ["ECDSA", "RSA"])
+def test_certificate_gives_way_before_it_expires(key_type):
+    expiring, wildcard = certificate("a.example", not_after=5.5), certificate("*.example", key_type=key_type)
+    assert set(select([expiring, wildcard], 4)) == {expiring, wildcard}
+    assert select([expiring, wildcard], NOW) == (wildcard,)
+    assert select([expiring, replace(wildcard, trust=Trust.STAGING)], NOW)[0] == expiring
+
+
 def test_valid_certificate_is_better_than_an_expired_one_from_a_ca():
     self_signed = certificate("a", trust=Trust.SELF_SIGNED)
     assert select([certificate("a", not_after=4), self_signed], NOW) == (self_signed,)
@@ -106,7 +114,7 @@ OLD = certificate("a.example", "example", source="file")
     [
         ([], (), ["a.example", "example"]),
         ([OLD], (), []),
-        ([certificate("a.example", "example", not_after=6)], (), []),
+        ([certificate("a.example", "example", not_after=7)], (), []),
         ([certificate("*.example")], (), ["example"]),
         ([], ("example",), ["a.example"]),
         ([certificate("example", key_type="ECDSA", source="file")], (), ["a.example"]),

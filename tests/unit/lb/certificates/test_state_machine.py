@@ -41,6 +41,7 @@ OWN_FILES = {
 
 numbers = st.integers(0, 5)
 authorities = st.sampled_from(("production", "production", "other", "staging", None))
+targets = st.sampled_from(("each load balancer", "those that answer", "elsewhere"))
 
 
 def quality(certificate: Certificate, now: float) -> tuple[bool, Trust]:
@@ -100,10 +101,10 @@ class Site(RuleBasedStateMachine):
         self.certificates[str(certificate.path)] = certificate
         return certificate
 
-    @initialize(first=st.lists(authorities, min_size=1, max_size=6))
-    def start(self, first) -> None:
+    @initialize(first=st.just(["production"] * 6) | st.lists(authorities, min_size=1, max_size=6), to=targets)
+    def start(self, first, to) -> None:
         self.balancers = [Balancer(f"lb-{number}", each) for number, each in enumerate(first)]
-        self.dns = dict.fromkeys(HOSTS, "those that answer")
+        self.dns = dict(zip(HOSTS, (to, "those that answer"), strict=True))
         self.run(0)
 
     @rule(authority=authorities)
@@ -119,12 +120,14 @@ class Site(RuleBasedStateMachine):
             for peer in self.running:
                 self.retry(peer)
         balancer.authority, balancer.redirect = authority, redirect
-        self.reload(number, 1)
+        self.retry(balancer)
+        self.run(0)
 
-    @rule(number=numbers, times=st.sampled_from((1, 8)))
-    def reload(self, number, times) -> None:
+    @rule(times=st.sampled_from((1, 8)))
+    def reload_all(self, times) -> None:
         for _ in range(times):
-            self.retry(self.pick(number))
+            for balancer in self.running:
+                self.retry(balancer)
             self.run(1)
 
     @rule(
@@ -140,15 +143,17 @@ class Site(RuleBasedStateMachine):
         self.pick(number).files[name] = certificate
         self.run(0)
 
+    @rule(number=numbers, kind=st.sampled_from(list(OWN_FILES)), key_type=st.sampled_from(("ECDSA", "RSA")))
+    def move_to_own_files(self, number, kind, key_type) -> None:
+        self.change_settings(number, None, True)
+        self.write_file(number, HOSTS[1], kind, key_type)
+
     @rule(number=numbers)
     def delete_files(self, number) -> None:
         self.pick(number).files.clear()
         self.run(0)
 
-    @rule(
-        host=st.sampled_from(HOSTS),
-        to=st.sampled_from(("each load balancer", "those that answer", "elsewhere")),
-    )
+    @rule(host=st.sampled_from(HOSTS), to=targets)
     def change_dns(self, host, to) -> None:
         self.dns[host] = to
 
@@ -166,7 +171,9 @@ class Site(RuleBasedStateMachine):
         """Keep only what the files have. The first decision comes before the daemon knows its peers."""
         balancer = self.pick(number)
         https = Https(HttpsSettings(), "/list", redirects=balancer.redirects)
-        balancer.redirects, balancer.is_running = redirects_in("\n".join(https.rules()).encode()), True
+        stored = redirects_in("\n".join(https.rules()).encode())
+        assert all(stored.covers(host) == balancer.redirects.covers(host) for host in HOSTS)
+        balancer.redirects, balancer.is_running = stored, True
         self.decide(balancer, knows_peers=False)
         self.run(0)
 
@@ -192,7 +199,7 @@ class Site(RuleBasedStateMachine):
     def run(self, seconds: float) -> None:
         """Let the running load balancers work for `seconds`."""
         end = self.now + seconds
-        self.decide_all()
+        self.decide_all(self.running)
         while True:
             wake_at = min((self.work(each) for each in self.running), default=math.inf)
             # A scan comes a moment after a certificate's validity has changed.
@@ -200,13 +207,18 @@ class Site(RuleBasedStateMachine):
             if min(wake_at, change_at) > end:
                 break
             self.now = max(self.now, min(wake_at, change_at))
+            if self.forbids_gaps:
+                assert all(each.serves(host, self.now) for each in self.balancers for host in HOSTS), "a gap"
             if self.now >= change_at:
-                self.decide_all()
+                self.decide_all([each for each in self.running if each.next_change < self.now])
         self.now = end
 
-    def decide_all(self) -> None:
-        for _ in ("certificates", "the redirects that have waited for them"):
-            for balancer in self.running:
+    def decide_all(self, changed: list[Balancer]) -> None:
+        """Let the `changed` load balancers decide, and then those whose redirect may have waited for them."""
+        for balancer in changed:
+            self.decide(balancer)
+        for balancer in self.running:
+            if not all(map(balancer.redirects.covers, HOSTS)):
                 self.decide(balancer)
 
     def decide(self, balancer: Balancer, *, knows_peers: bool = True) -> None:
@@ -248,7 +260,6 @@ class Site(RuleBasedStateMachine):
         current = {each.origin for each in offered if has_time_left(each, now) and not each.is_kept}
         for kept in (each for each in offered if each.is_kept and "*" not in each.names[0]):
             assert current <= {kept.origin}, "a certificate without a source has outlived its successor"
-        assert balancer.serves(host, now) or not self.forbids_gaps
 
     def check_redirect(self, balancer: Balancer, host: str, *, was_redirected: bool) -> None:
         now, offered = self.now, balancer.offered(host)
@@ -283,7 +294,7 @@ class Site(RuleBasedStateMachine):
                 continue
             records[host] = self.attempt(balancer, host, before)
             if records[host].certificate != before.certificate:
-                self.decide_all()
+                self.decide_all([balancer])
         return self.now + 1 if start else wake_at
 
     def attempt(self, balancer: Balancer, host: str, record: Record) -> Record:
@@ -319,4 +330,4 @@ class Site(RuleBasedStateMachine):
 
 
 TestSite = Site.TestCase
-TestSite.settings = settings(max_examples=settings().max_examples // 2, stateful_step_count=30, deadline=None)
+TestSite.settings = settings(stateful_step_count=30, deadline=None)
