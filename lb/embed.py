@@ -164,7 +164,7 @@ async def _run_until_failure(
 @contextmanager
 def _announced(agent: Agent) -> Iterator[None]:
     """Give `agent` the tag of a load balancer for the duration of the block, unless it has that tag."""
-    has_tag = TAG in agent.own_tags
+    has_tag = TAG in agent.tags.own
     with suppress(LocalProtocolError):  # the agent is leaving
         agent.set_tags({TAG: VERSION, **agent.driver.node.tags})
     try:

@@ -2,7 +2,7 @@
 
 The first group of methods, `DOCUMENTED`, is for programs that embed an agent. The second group is for the
 agent's own components, such as the IPC server and the background tasks. `gossip.agent.service` creates and
-runs an `Agent`.
+runs an `Agent`. A program that adds to the agent, such as ``gossip-lb``, passes an `Extension` at the start.
 """
 
 import logging
@@ -10,28 +10,28 @@ import os
 import threading
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from functools import cached_property
-from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
+from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.events import Events, Flag
-from gossip.agent.holds import HoldKeeper
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import LeaveDrain
 from gossip.agent.listening import listening
 from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.log.handlers import LogRing
-from gossip.agent.node.driver import Driver, Observer
+from gossip.agent.node.driver import Observer
 from gossip.agent.queries import QueryRouter
 from gossip.agent.readiness import STOPPING, notify
+from gossip.agent.startup import AgentResources
 from gossip.agent.supervise import keep_running
-from gossip.drain.holds import holds_in, with_holds
-from gossip.drain.protocol import in_name, out_name
+from gossip.agent.tags import FindTags, Tags
+from gossip.agent.tasks.reload import RELOADED, Load, Reloader
 from gossip.errors import ConfigError, JoinError, LocalProtocolError, StartError
 from gossip.public_values import (
     QUERY_TIMEOUT,
@@ -52,10 +52,8 @@ if TYPE_CHECKING:
     from gossip.agent.diagnosis.doctor import Doctor
     from gossip.agent.diagnosis.network_check import NetworkCheck
     from gossip.agent.event_handlers.scripts import EventScripts
-    from gossip.agent.flight_recorder import FlightRecorder
     from gossip.agent.http.exposition import Family
     from gossip.agent.http.message import Routes
-    from gossip.ipc.reload_bodies import ReloadResult
 
 EXIT_LEFT, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 DOCUMENTED = (
@@ -67,79 +65,96 @@ DOCUMENTED = (
 log = logging.getLogger("gossip.agent")
 
 
-class Sections(Protocol):
-    """The agent's HTTP server, as seen by components that add a section to it, such as a load balancer."""
+BackgroundTask = Callable[["Agent"], Awaitable[None]]
+"""A task that runs alongside an agent. It is restarted if it fails, and cancelled when the agent stops."""
+
+
+class Section(NamedTuple):
+    """A part of the dashboard. The result of `read` is also served at ``/v1/<name>``."""
+
+    name: str
+    read: Callable[[], Awaitable[object]]
+    collect: Callable[[], Awaitable[Iterable["Family"]]]  # the section's part of ``/metrics``
+
+
+class Extension(NamedTuple):
+    """Everything that a host program adds to its agent. It is passed to `gossip.agent.service.run`.
+
+    ``gossip-lb`` builds one in `lb.daemon.daemon.Daemon.run`. So do ``gossip run`` and ``--docker``.
+    """
+
+    tasks: Sequence[BackgroundTask] = ()
+    """Started when the agent is serving, before it joins."""
+    observers: Sequence[Observer] = ()
+    """Called with every batch of the node's effects, excluding packets."""
+    reload: Load | None = None
+    """Loads the new settings for SIGHUP and ``gossip reload``. Without it, the agent cannot reload."""
+    sections: Callable[["Agent"], Iterable[Section]] = lambda agent: ()
+    """Called once at the start, if the setting `http` enables the dashboard."""
+    cached_seeds: Collection[str] = ()
+    """The seeds in `retry_join` that are members of the previous run. See `SeedKind.CACHED`."""
+    before_leave: Callable[["Agent"], Awaitable[None]] | None = None
+    """Awaited after the agent has announced its leave, and before it leaves. The leave's timeout applies."""
+    allows_docker: bool = True
+    """Whether the setting `docker` has an effect. Access to Docker's socket gives control of the host."""
+    rename: Callable[[], str] | None = None
+    """Called if the agent loses a name conflict. It gives the next run a new name, and returns that name."""
+    prepare: Callable[["Agent", trio.Nursery], Awaitable[None]] | None = None
+    """Awaited before the agent sends or serves anything. The nursery lasts as long as the agent."""
+    find_tags: FindTags = lambda own, drained: {}
+    """Gives the tags of containers, at every change of the agent's tags."""
+    stats: Mapping[str, Callable[[], Mapping[str, str]]] = {}
+    """Further sections of ``gossip info``, by name."""
+
+
+class Dashboard(Protocol):
+    """The agent's HTTP server on TCP, which also serves the API and the metrics."""
 
     address: str
     """The listening address, as ``host:port``."""
 
-    def add(
-        self,
-        name: str,
-        read: Callable[[], Awaitable[object]],
-        collect: "Callable[[], Awaitable[Iterable[Family]]]",
-    ) -> None:
-        """Add a section to the API, the dashboard and the metrics.
-
-        The result of `read` is served at ``/v1/<name>`` and shown on the dashboard. The metrics that
-        `collect` returns are added to ``/metrics``.
-        """
-
     def wake(self) -> None:
         """Notify open dashboards that something has changed."""
 
-
-class Reloads(Protocol):
-    """`gossip.agent.tasks.reload.Reloader`, as seen by the commands, the status and the metrics."""
-
-    rejection: str
-    """Why the last reload was rejected, or "" if it succeeded."""
-
-    async def reload(self) -> "ReloadResult":
-        """Reload the settings, and wait for the result."""
-
-    async def restart_keys(self, fresh: AgentConfig) -> list[str]:
-        """Return the settings in `fresh` that only a restart can apply."""
+    async def run(self) -> None:
+        """Serve until cancelled."""
 
 
 class Agent:
-    """A running agent."""
+    """A running agent. Only its own methods assign its attributes."""
 
     def __init__(
         self,
         config: AgentConfig,
-        driver: Driver,
+        opened: AgentResources,
         ring: LogRing,
-        flight_recorder: "FlightRecorder | None" = None,
-        environ: Mapping[str, str] | None = None,
-        holds_path: Path | None = None,
+        environ: Mapping[str, str],
+        extension: Extension,
+        make_dashboard: Callable[["Agent"], Dashboard | None],
     ) -> None:
-        """Wrap the node that `driver` runs.
-
-        `environ` names the service manager to notify, if there is one. Holds are saved in `holds_path`.
-        """
+        """Build the agent's components. `environ` names the service manager to notify, if there is one."""
         self.config = config
-        self.driver = driver
+        self.driver = driver = opened.driver
         self.ring = ring
-        self.flight_recorder = flight_recorder
-        self.environ = environ or {}
-        # served on the control socket
-        self.routes: Routes = flight_recorder.routes if flight_recorder else {}
-        self.site: Sections | None = None  # the dashboard, API and metrics; None unless `http` is set
-        self.reloader: Reloads | None = None  # None in a program that cannot load its settings again
+        self.environ = environ
+        self.flight_recorder = opened.flight_recorder
+        self.routes: Routes = self.flight_recorder.routes if self.flight_recorder else {}  # of `control`
+        self.rpc_address = opened.rpc.address if opened.rpc else ""
         self.queries = QueryRouter(driver)
-        self.holds = HoldKeeper(driver.node.tags, holds_path)
+        self.tags = Tags(driver, extension.find_tags, opened.holds_path)
+        self.holds = self.tags.holds
         self.cases = MemberHistory()
-        self.keys = Keys(driver, self.queries, config, saved_keyring_path(self.environ))
+        self.keys = Keys(driver, self.queries, config, saved_keyring_path(environ))
+        self.reloader = Reloader(self, extension.reload) if extension.reload else None
         self.event_scripts: EventScripts | None = None  # None until the first handler is configured
         self._has_handlers = trio.Event()
         self._use_handlers(config.event_handlers, known=())
         self.readers: list[Observer] = [self.queries.observe, self.cases.observe, driver.symptoms.observe]
-        self.rpc_address = ""
         self.ready = trio.Event()  # set when the agent is serving and has completed its first join
-        self.before_finish_leave: Callable[[], Awaitable[None]] | None = None
-        self.rename: Callable[[], str] | None = None  # gives the next run a new name, and returns it
-        self.cached_seeds: Collection[str] = ()  # those of `retry_join` that are `SeedKind.CACHED`
+        self.before_finish_leave = partial(extension.before_leave, self) if extension.before_leave else None
+        self.rename = extension.rename
+        self.cached_seeds = extension.cached_seeds
+        self.extra_stats = extension.stats
         self.exit_code = EXIT_LEFT
         self._leave_requested = trio.Event()
         self._stops_when_left = False
@@ -152,9 +167,8 @@ class Agent:
         self._on_stopped: set[Callable[[], None]] = set()
         self._failure: Exception | None = None
         self.bugs = BugReporter()
-        self.found_tags: Mapping[str, str] = {}  # tags of containers, advertised in addition to `own_tags`
-        self.find_tags: FindTags = lambda own, drained: {}
-        self.extra_stats: dict[str, Callable[[], Mapping[str, str]]] = {}  # by section of ``gossip info``
+        self._extension = extension
+        self.dashboard = make_dashboard(self)  # last, because it reads the other components
 
     def __dir__(self) -> Sequence[str]:
         """List only the documented attributes, so that completion does not offer the agent's components."""
@@ -183,26 +197,14 @@ class Agent:
     def set_tags(self, tags: Mapping[str, str | int]) -> int:
         """Replace this agent's tags, and return the token of the broadcast that announces the change.
 
-        The tags of containers are still advertised. A container service that is drained in `tags` stays
-        drained, and lists the containers that it has now, if any. A service under a hold is drained too.
+        The tags of containers are still advertised, and drained services stay drained. See `Tags.replace`.
 
         Raises:
             ConfigError: a tag is neither a string nor a whole number.
             LocalProtocolError: the tags are too long, or the agent is leaving or has stopped.
         """
         self.check_running()
-        texts = text_tags(tags)
-        holds = holds_in(texts)
-        held = with_holds(texts, holds)
-        own = self.without_found(held)
-        drained = self._found_out(held)
-        found = self.find_tags(own, drained)
-        container_tags = {out_name(tag) if tag in drained else tag: value for tag, value in found.items()}
-        announced = with_holds({**own, **container_tags}, holds)
-        token = self.driver.apply(lambda node, now: node.set_tags(announced, now))
-        self.found_tags = found
-        self.holds.note(self)
-        return token
+        return self.tags.replace(text_tags(tags))
 
     def send_event(self, name: str, payload: bytes = b"", *, coalesce: bool = True) -> None:
         """Send a user event to all members.
@@ -365,23 +367,17 @@ class Agent:
                 self._on_stopped.discard(scope.cancel)
         self.check_running()
 
-    @property
-    def own_tags(self) -> dict[str, str]:
-        """The tags set by an operator or a program, without the tags of containers."""
-        return self.without_found(self.driver.node.tags)
+    def apply_settings(self, fresh: AgentConfig) -> None:
+        """Apply the settings that need no restart. If this raises `GossipError`, nothing has changed."""
+        self.tags.reload(fresh.tags)  # first, because only the tags can still be rejected
+        self.use_handlers(fresh.event_handlers)
+        self.ring.set_level(fresh.log_level)
+        self.config = replace(self.config, **{key: getattr(fresh, key) for key in RELOADED})
 
-    @property
-    def found_out(self) -> frozenset[str]:
-        """The tags of container services that are drained, under their undrained (``svc.``) names."""
-        return self._found_out(self.driver.node.tags)
-
-    def _found_out(self, tags: Mapping[str, str]) -> frozenset[str]:
-        return frozenset(tag for tag, value in self.found_tags.items() if tags.get(out_name(tag)) == value)
-
-    def without_found(self, tags: Mapping[str, str]) -> dict[str, str]:
-        """Return `tags` without the tags of container services, drained or not."""
-        found = self.found_tags
-        return {name: value for name, value in tags.items() if found.get(in_name(name)) != value}
+    def wake_dashboard(self) -> None:
+        """Notify open dashboards that something has changed."""
+        if self.dashboard is not None:
+            self.dashboard.wake()
 
     def use_handlers(self, specifications: Sequence[str]) -> None:
         """Replace the event handlers with those in `specifications`.
@@ -439,17 +435,17 @@ class Agent:
         """The component that asks peers whether they see the same member statuses as this agent."""
         from gossip.agent.diagnosis.consistency import ConsistencyCheck  # rarely needed
 
-        return ConsistencyCheck(self.driver, self.queries)
+        return ConsistencyCheck(self.driver, self.queries, self.wake_dashboard)
 
     @property
     def is_leaving(self) -> bool:
         """Whether a leave was requested."""
         return self._leave_requested.is_set()
 
-    def abort(self, reason: str = "") -> None:
-        """Shut down immediately with `EXIT_FAILED`. An embedding program receives `reason` in its error."""
+    def abort(self, reason: str = "", exit_code: int = EXIT_FAILED) -> None:
+        """Shut down immediately after a failure. An embedding program receives `reason` in its error."""
         self.stop_reason = reason or self.stop_reason
-        self.stop(EXIT_FAILED)
+        self.stop(exit_code)
 
     async def wait_stopped(self) -> None:
         """Wait until `stop` is called.
@@ -461,17 +457,13 @@ class Agent:
         if self._failure is not None:
             raise self._failure
 
-    async def run_task(self, task: "BackgroundTask") -> None:
+    async def run_task(self, task: BackgroundTask) -> None:
         """Run `task` in the background. Only an error that an operator must fix stops the agent."""
         try:
             await keep_running(task, self, self.bugs)
         except (ConfigError, StartError) as error:
             self._failure = error
             self.stop(EXIT_FAILED)
-
-    async def run_panel(self, panel: "BackgroundTask") -> None:
-        """Call `run_task`. Released versions used this name."""
-        await self.run_task(panel)
 
     async def leave_when_asked(self) -> None:
         """Wait until a leave is requested, and then run all its stages within a time limit."""
@@ -510,17 +502,23 @@ class Agent:
         except Exception as error:
             self.bugs.report("drain", error, "the leave continues without draining")
 
+    # --- Former names, kept for programs that were written for a released version ---
+
+    site = property(lambda self: self.dashboard)
+    own_tags = property(lambda self: self.tags.own)
+    found_tags = property(lambda self: self.tags.of_containers)
+    found_out = property(lambda self: self.tags.drained_containers(self.driver.node.tags))
+    find_tags = property(lambda self: self._extension.find_tags)
+
+    def without_found(self, tags: Mapping[str, str]) -> dict[str, str]:
+        """Call `Tags.without_containers`."""
+        return self.tags.without_containers(tags)
+
+    async def run_panel(self, panel: BackgroundTask) -> None:
+        """Call `run_task`."""
+        await self.run_task(panel)
+
 
 def _current_thread() -> tuple[int, int]:
     """Identify the calling thread. The process is included, because a fork keeps the thread's number."""
     return os.getpid(), threading.get_ident()
-
-
-FindTags = Callable[[Mapping[str, str], Collection[str]], Mapping[str, str]]
-"""Takes the agent's own tags and the names of the drained tags, and returns the container tags to advertise.
-
-The result has the tags that fit into the remaining space, and always the drained ones.
-"""
-
-BackgroundTask = Callable[[Agent], Awaitable[None]]
-"""A task that runs alongside an agent. It is restarted if it fails, and cancelled when the agent stops."""

@@ -6,10 +6,9 @@ is abandoned: it ends if the deploy's command had not started, and fails otherwi
 
 import logging
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Protocol
 
 import trio
 
@@ -23,28 +22,23 @@ from gossip.errors import LocalProtocolError, os_reason
 log = logging.getLogger("gossip.agent")
 
 
-class HoldingAgent(Protocol):
-    """The parts of `gossip.agent.agent.Agent` that this module uses."""
-
-    driver: Driver
-
-    def set_tags(self, tags: Mapping[str, str]) -> int:
-        """Replace the agent's tags."""
-
-
 class HoldKeeper:
     """Keeps the holds in the tags of one agent. They are saved in `path`, unless that is None."""
 
-    def __init__(self, tags: Mapping[str, str], path: Path | None) -> None:
+    def __init__(
+        self, driver: Driver, set_tags: Callable[[Mapping[str, str]], int], path: Path | None
+    ) -> None:
         self.subscriptions: Counter[str] = Counter()  # IPC subscriptions, by the name of their user event
+        self._driver = driver
+        self._set_tags = set_tags
         self._path = path
-        self._restored = holds_in(tags)
-        self._tags = deploy_tags(tags)
+        self._restored = holds_in(driver.node.tags)
+        self._tags = deploy_tags(driver.node.tags)
         self._changed = trio.Event()
 
-    def note(self, agent: HoldingAgent) -> None:
+    def note(self) -> None:
         """Save the holds and releases in the agent's tags, if they have changed."""
-        if (tags := deploy_tags(agent.driver.node.tags)) == self._tags:
+        if (tags := deploy_tags(self._driver.node.tags)) == self._tags:
             return
         for hold in set(holds_in(tags)) - set(holds_in(self._tags)):
             if hold.id == REJECTION_ID:
@@ -59,7 +53,7 @@ class HoldKeeper:
             extra = {"file": self._path, "reason": os_reason(error)}
             log.warning("cannot save the holds: a restart of the agent would end a drain", extra=extra)
 
-    async def run(self, agent: HoldingAgent) -> None:
+    async def run(self, _agent: object) -> None:
         """End or fail abandoned holds, until cancelled."""
         watch = HoldWatch(self._restored, trio.current_time())
         while True:
@@ -68,14 +62,14 @@ class HoldKeeper:
                 holds = holds_in(self._tags)
                 connected = {hold.id for hold in holds if self.subscriptions[owner_event(hold.id)]}
                 for hold in watch.abandoned(holds, connected, trio.current_time()):
-                    self._abandon(agent, hold)
+                    self._abandon(hold)
             self._changed = trio.Event()
             await self._changed.wait()
 
-    def _abandon(self, agent: HoldingAgent, hold: Hold) -> None:
+    def _abandon(self, hold: Hold) -> None:
         remains = hold.abandoned()
         with suppress(LocalProtocolError):  # the agent is leaving, and its successor will do this
-            agent.set_tags(with_abandoned(agent.driver.node.tags, hold))
+            self._set_tags(with_abandoned(self._driver.node.tags, hold))
             advice = f"check the services, then run '{remains.end_command}'" if remains else "nothing"
             extra = {"id": hold.id, "services": hold.services, "phase": hold.phase.value, "do": advice}
             log.warning("the process of a deploy has died", extra=extra)

@@ -2,6 +2,7 @@
 
 `main` is the ``gossip agent`` command. `run` is for an agent that owns its process, and `open_agent` is for
 an agent embedded in another Trio program. Both validate the settings before they open anything.
+``gossip-lb`` and ``gossip run`` pass what they add to the agent as one `Extension`.
 
 Startup follows Serf's order (docs/protocol 8.3): open the listeners, start the RPC server, and then join. A
 failure before the first nursery opens is reported in one line, with exit code 1 for a `StartError` and exit
@@ -10,9 +11,10 @@ code 2 for a `ConfigError`. A bug in the protocol core ends the process with a t
 
 import logging
 import os
+import signal
 import sys
 import traceback
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -20,7 +22,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask
+from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent, BackgroundTask, Dashboard, Extension
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import DEFAULT_FILE_NAME, load_config, validate_config
@@ -39,7 +41,7 @@ from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_machine_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
 from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader, accept_alone
-from gossip.agent.tasks.signals import receive_signals, surviving_early_reloads
+from gossip.agent.tasks.signals import receive_signals
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
 from gossip.escape import one_line
@@ -53,9 +55,20 @@ __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "
 
 PROGRAM = "gossip agent"
 REPORT_BUG = "please report it with the traceback in the repository's issue tracker"
+NO_EXTENSION = Extension()
 Panel = BackgroundTask  # the name in released versions
 
 log = logging.getLogger("gossip.agent")
+
+
+@contextmanager
+def surviving_early_reloads() -> Iterator[None]:
+    """Ignore SIGHUP until `receive_signals` runs. A starting agent reads its configuration anyway."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGHUP, before)
 
 
 @surviving_early_reloads()
@@ -63,6 +76,7 @@ def main(
     overrides: Mapping[str, object],
     config_files: Sequence[Path] = (),
     supervision: BackgroundTask | None = None,
+    extension: Extension = NO_EXTENSION,
 ) -> int:
     """Run an agent until it leaves, and return the exit code.
 
@@ -70,7 +84,7 @@ def main(
     interface has the agent's address any more.
 
     `overrides` holds the command-line flags, keyed by `AgentConfig` field. None means "not given".
-    See `run` for `supervision`.
+    See `run` for `supervision` and `extension`.
     """
 
     def load() -> AgentConfig:
@@ -88,7 +102,7 @@ def main(
         reload = _reload_with(load, settings_file, config_files, overrides, handler)
         # Write errors through the log handler, because a direct write to stderr could block forever.
         try:
-            return HostLoop().run(partial(run, config, supervision=supervision, reload=reload))
+            return HostLoop().run(partial(run, config, extension, supervision=supervision, reload=reload))
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")
             return EXIT_USAGE
@@ -137,6 +151,7 @@ def _settings_file(config_files: Sequence[Path]) -> Path | None:
 
 async def run(
     config: AgentConfig,
+    extension: Extension = NO_EXTENSION,
     *,
     observers: Sequence[Observer] = (),
     panels: Sequence[BackgroundTask] = (),
@@ -152,27 +167,27 @@ async def run(
 
     Args:
         config: The agent's settings.
-        observers: Called with every batch of the node's effects, excluding packets.
-        panels: Background tasks. Each is called with the `Agent`, restarted if it fails, and cancelled when
-            the agent stops.
-        reload: Called for SIGHUP and ``gossip reload``, to load the new settings.
+        extension: What the program adds to the agent.
+        observers: The former way to pass `Extension.observers`.
+        panels: The former way to pass `Extension.tasks`.
+        reload: The former way to pass `Extension.reload`.
         handle_signals: Whether to install the agent's signal handlers.
-        supervision: The additional background task of an agent under ``gossip run``.
-        task_status: Receives the `Agent` as soon as it is serving. The caller may then set
-            `Agent.before_finish_leave` and add to `Agent.routes`. `Agent.ready` is set after the join.
+        supervision: The former way to pass one more task.
+        task_status: Receives the `Agent` as soon as it is serving. `Agent.ready` is set after the join.
 
     Raises:
         ConfigError, StartError: the agent or a background task could not start.
     """
     config = validate_config(config)
     own_process()
+    extension = extension._replace(
+        tasks=(*extension.tasks, *panels, *([supervision] if supervision else [])),
+        observers=(*extension.observers, *observers),
+        reload=reload or extension.reload,
+    )
     with LogRing(config.log_level) as ring:
-        opened = await open_agent_parts(config, os.environ)
-        opened.driver.observers.extend(observers)
-        agent = Agent(config, opened.driver, ring, opened.flight_recorder, os.environ, opened.holds_path)
-        agent.reloader = reloader = None if reload is None else Reloader(agent, reload)
-        signals = partial(receive_signals, agent, reloader) if handle_signals else None
-        return await _serve(agent, opened, panels, signals, task_status, supervision)
+        agent = await _serve(config, extension, ring, os.environ, task_status, handle_signals=handle_signals)
+    return agent.exit_code
 
 
 @asynccontextmanager
@@ -194,19 +209,17 @@ async def open_agent(config: AgentConfig) -> AsyncIterator[Agent]:
     with LogRing(config.log_level, logging.getLogger("gossip")) as ring, fields_in_messages(log):
         for warning in config_warnings({}, config, {}):
             log.warning(warning)
-        opened = await open_agent_parts(config)
-        agent = Agent(config, opened.driver, ring, opened.flight_recorder)
         with ungrouped_errors():
             async with trio.open_nursery() as nursery:
-                await nursery.start(_serve_embedded, agent, opened)
+                agent = await nursery.start(_serve_embedded, config, ring)
                 await agent.ready.wait()
                 yield agent
                 agent.request_leave()
 
 
-async def _serve_embedded(agent: Agent, opened: AgentResources, task_status: trio.TaskStatus[Agent]) -> None:
+async def _serve_embedded(config: AgentConfig, ring: LogRing, task_status: trio.TaskStatus[Agent]) -> None:
     """Run an embedded agent. Raise `StartError` if it fails, so that the host program notices."""
-    await _serve(agent, opened, (), None, task_status)
+    agent = await _serve(config, NO_EXTENSION, ring, {}, task_status, handle_signals=False)
     agent.check_not_failed()
 
 
@@ -232,30 +245,35 @@ def ungrouped_errors() -> Iterator[None]:
 
 
 async def _serve(
-    agent: Agent,
-    opened: AgentResources,
-    tasks: Sequence[BackgroundTask],
-    signals: Callable[..., Awaitable[None]] | None,
+    config: AgentConfig,
+    extension: Extension,
+    ring: LogRing,
+    environ: Mapping[str, str],
     task_status: trio.TaskStatus[Agent],
-    supervision: BackgroundTask | None = None,
-) -> int:
-    """Run all of an agent's tasks until the agent stops, and return its exit code."""
+    *,
+    handle_signals: bool,
+) -> Agent:
+    """Build an agent with its `extension`, run all its tasks, and return the agent when it has stopped."""
+    opened = await open_agent_parts(config, environ)
+    opened.driver.observers += extension.observers
+    extension = _with_docker(config, extension)
+    agent = Agent(config, opened, ring, environ, extension, partial(_dashboard, opened, extension))
     agent.driver.observers += agent.readers
     agent.driver.observers.append(AnnouncedAddresses(agent.driver.symptoms).observe)
     try:
         async with trio.open_nursery() as nursery:
-            if signals is not None:
-                await nursery.start(signals)
-            if isinstance(agent.reloader, Reloader):
+            if handle_signals:
+                await nursery.start(receive_signals, agent)
+            if agent.reloader is not None:
                 nursery.start_soon(keep_running, Reloader.run, agent.reloader, agent.bugs)
-            if not agent.config.disable_name_resolution:
+            if not config.disable_name_resolution:
                 agent.driver.observers.append(NameConflictVote(agent, nursery).observe)
-            if agent.config.docker:
-                await _watch_containers(agent, nursery, is_standalone=not tasks)
+            if extension.prepare is not None:
+                await extension.prepare(agent, nursery)
             await _start_servers(agent, opened, nursery)
             report_start(agent)
             nursery.start_soon(agent.leave_when_asked)
-            for task in filter(None, (*_builtin_tasks(agent, opened), *tasks, supervision)):
+            for task in (*_builtin_tasks(agent, opened), *extension.tasks):
                 nursery.start_soon(agent.run_task, task)
             task_status.started(agent)
             nursery.start_soon(join_at_start, agent)
@@ -271,7 +289,7 @@ async def _serve(
         agent.mark_stopped()
         if opened.snapshot is not None:
             opened.snapshot.close()
-    return agent.exit_code
+    return agent
 
 
 def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundTask]:
@@ -287,21 +305,28 @@ def _builtin_tasks(agent: Agent, opened: AgentResources) -> Sequence[BackgroundT
 
 
 def warn_about_containers() -> None:
-    """Log that the setting `docker` has no effect in an agent that shares its process."""
+    """Log that the setting `docker` has no effect in a load balancer."""
     log.warning("containers not announced: a load balancer does not read the engine's socket")
 
 
-async def _watch_containers(agent: Agent, nursery: trio.Nursery, *, is_standalone: bool) -> None:
-    """Advertise this host's containers, unless the process is shared with, for example, a load balancer.
-
-    Access to the Docker socket gives full control of the host, so only a standalone agent uses it.
-    """
-    if not is_standalone:
+def _with_docker(config: AgentConfig, extension: Extension) -> Extension:
+    """Add the announcer of this host's containers, if the settings ask for it and `extension` allows it."""
+    if not config.docker:
+        return extension
+    if not extension.allows_docker:
         warn_about_containers()
-        return
-    from gossip.agent.docker.announcer import announce_containers  # most agents do not use Docker
+        return extension
+    from gossip.agent.docker.announcer import with_containers  # most agents do not use Docker
 
-    await announce_containers(agent, nursery)
+    return with_containers(extension)
+
+
+def _dashboard(opened: AgentResources, extension: Extension, agent: Agent) -> Dashboard | None:
+    if opened.http is None:
+        return None
+    from gossip.agent.http.app import HttpApp  # most agents have no dashboard
+
+    return HttpApp(agent, opened.http, tuple(extension.sections(agent)))
 
 
 async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nursery) -> None:
@@ -310,7 +335,6 @@ async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nur
     if (recorder := opened.flight_recorder) is not None:
         nursery.start_soon(keep_running, type(recorder).run, recorder, agent.bugs)
     if opened.rpc is not None:
-        agent.rpc_address = opened.rpc.address
         nursery.start_soon(IpcServer(agent, opened.rpc).run)
     if path := agent.environ.get(RPC_SOCKET):
         with suppress(ConfigError, StartError):  # without the socket, the unit sends SIGHUP
@@ -319,11 +343,8 @@ async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nur
         from gossip.agent.http.server import HttpServer  # most agents have no control socket
 
         nursery.start_soon(HttpServer(opened.control, agent.routes).run)
-    if opened.http is not None:
-        from gossip.agent.http.app import HttpApp
-
-        agent.site = site = HttpApp(agent, opened.http)
-        nursery.start_soon(site.run)
+    if agent.dashboard is not None:
+        nursery.start_soon(agent.dashboard.run)
 
 
 def refuse(program: str, error: ConfigError) -> int:

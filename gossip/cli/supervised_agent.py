@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import trio
 
+from gossip.agent.agent import Agent, Extension
 from gossip.agent.config.cross_checks import MAX_DNS_LABEL
 from gossip.agent.config.image_defaults import has_service
 from gossip.agent.config.settings import AgentConfig
@@ -27,7 +28,7 @@ from gossip.agent.config.sources import explained_config
 from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.agent.readiness import check_ready_fd
-from gossip.agent.service import PROGRAM, Agent, main, refuse
+from gossip.agent.service import PROGRAM, main, refuse
 from gossip.cli.application_port import ApplicationPorts
 from gossip.cli.waiting_agent import responding
 from gossip.drain.holds import ROLE_PREFIX, Target
@@ -77,14 +78,11 @@ def run_supervised(
     # The readiness notification closes its descriptor, and some reports follow it.
     parent = None if config.ready_fd is None else os.dup(config.ready_fd)
     wait_until_joinable(config, parent, conditions)
-
-    async def supervision(agent: Agent) -> None:
-        if "node_name" not in origins:
-            agent.rename = partial(_rename, agent.name, parent)
-        if not has_service(config):
-            await _warn_without_service(agent)
-
-    return main(flags, config_files, supervision)
+    extension = Extension(
+        tasks=() if has_service(config) else (_warn_without_service,),
+        rename=None if "node_name" in origins else partial(_rename, config.node_name, parent),
+    )
+    return main(flags, config_files, extension=extension)
 
 
 def _rename(host_name: str, parent: int | None) -> str:

@@ -20,11 +20,10 @@ from pathlib import Path
 
 import trio
 
-from gossip.agent import service
+from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent
 from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.readiness import check_ready_fd
-from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE
-from gossip.agent.tasks.signals import surviving_early_reloads
+from gossip.agent.service import REPORT_BUG, refuse, surviving_early_reloads
 from gossip.errors import ConfigError, GossipError
 from gossip.escape import one_line
 from lb.daemon.daemon import open_daemon
@@ -45,7 +44,7 @@ async def run(settings: Settings, source: SettingsSource) -> int:
     async with open_daemon(settings, source) as daemon:
         with trio.open_signal_receiver(signal.SIGUSR2) as signals:
 
-            async def handle_signals(agent: service.Agent) -> None:
+            async def handle_signals(agent: Agent) -> None:
                 await daemon.handle_signals(signals, agent)
 
             code = await daemon.run([handle_signals])
@@ -92,7 +91,7 @@ def main(
         settings = load(os.environ)
         check_ready_fd(settings.agent.ready_fd)
     except ConfigError as error:
-        return service.refuse(PROGRAM, error)
+        return refuse(PROGRAM, error)
     with logging_to_stderr(settings.agent.log_format, settings.agent.log_level) as handler:
         for warning in settings.warnings:
             log.warning(warning)
@@ -110,5 +109,5 @@ def main(
         except OSError as error:
             handler.say(f"{PROGRAM}: cannot run: {one_line(str(error))}")
         except Exception:
-            handler.say(f"{traceback.format_exc()}this is a bug in gossip-lb: {service.REPORT_BUG}")
+            handler.say(f"{traceback.format_exc()}this is a bug in gossip-lb: {REPORT_BUG}")
         return EXIT_FAILED

@@ -4,6 +4,7 @@ A membership change takes this path to HAProxy::
 
     agent -> lb.controller -> lb.policy -> lb.haproxy.balancer -> lb.haproxy.sync.applier -> HAProxy
 
+`Daemon.run` lists everything that gossip-lb adds to the agent, as one `gossip.agent.agent.Extension`.
 A task that fails is restarted, and does not disturb the others.
 """
 
@@ -13,9 +14,8 @@ from contextlib import asynccontextmanager, closing
 
 import trio
 
-from gossip.agent import service
-from gossip.agent.agent import BackgroundTask
-from gossip.agent.service import EXIT_LEFT, Agent
+from gossip.agent.agent import EXIT_LEFT, Agent, BackgroundTask, Extension
+from gossip.agent.service import run as run_agent
 from gossip.errors import ConfigError
 from lb.certificates.service import CertificateService, Worker
 from lb.controller import Controller, DecisionTrigger
@@ -97,7 +97,15 @@ class Daemon:
         drains, admin = DrainStore(file), CommandSocket(config.sockets.admin, config.runtime_timeout)
         self._worker = Worker(admin.ask, applier.wait_until_idle, self._running_config)
         self._core = Core(
-            current, target, applier, balancer, controller, traffic, drains, history, certificates
+            current=current,
+            target=target,
+            applier=applier,
+            balancer=balancer,
+            controller=controller,
+            traffic=traffic,
+            drains=drains,
+            history=history,
+            certificates=certificates,
         )
         self._reloads = Reloads(settings, source, current, applier)
         self._watcher = EditWatcher(current, applier, target.changes)
@@ -150,14 +158,18 @@ class Daemon:
             *(self.watch_edits, self.watch_certificates, self.order_certificates, self.answer_peers),
             *(self.serve_commands, self._core.traffic.run),
         )
-        return await service.run(
-            self._reloads.with_seeds(self._settings.agent),
+        configured = self._settings.agent
+        extension = Extension(
+            tasks=(*own, *tasks),
             observers=[self._controller.observe],
-            panels=(*own, *tasks),
             reload=self._reloads.load,
-            handle_signals=handle_signals,
-            task_status=task_status,
+            sections=lambda agent: [self._control_plane_of(agent).section],
+            cached_seeds={*self._reloads.extra_seeds} - {*configured.start_join, *configured.retry_join},
+            before_leave=lambda agent: self._control_plane_of(agent).finish_drains(),
+            allows_docker=False,
         )
+        config = self._reloads.with_seeds(configured)
+        return await run_agent(config, extension, handle_signals=handle_signals, task_status=task_status)
 
     def _prepare_start(self) -> None:
         try:
@@ -205,9 +217,7 @@ class Daemon:
 
     async def cache_peers(self, agent: Agent) -> None:
         """Store the members' addresses, so that the next start can rejoin them."""
-        configured = self._settings.agent
-        agent.cached_seeds = {*self._reloads.extra_seeds} - {*configured.start_join, *configured.retry_join}
-        await update_peer_cache(agent.driver, self._settings.lb.peer_cache_file)
+        await update_peer_cache(agent, self._settings.lb.peer_cache_file)
 
     async def watch_edits(self, _agent: Agent) -> None:
         """Apply the operator's edits of haproxy.cfg or the template."""
@@ -240,9 +250,12 @@ class Daemon:
 
     async def serve_commands(self, agent: Agent) -> None:
         """Answer operators on the control socket and the dashboard, and other members by gossip."""
-        if self._control_plane is None:  # it outlives a failure of this task
+        await self._control_plane_of(agent).run()
+
+    def _control_plane_of(self, agent: Agent) -> ControlPlane:
+        if self._control_plane is None:  # it outlives a failure of `serve_commands`
             self._control_plane = ControlPlane(agent, self._core, self._reloads.routes(agent))
-        await self._control_plane.run()
+        return self._control_plane
 
     async def _record_applied(self, config: ParsedConfig, reason: str, is_new: bool) -> int:
         """Record the configuration that HAProxy runs, and return its ID in the history."""

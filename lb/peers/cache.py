@@ -16,8 +16,8 @@ from pathlib import Path
 
 import trio
 
+from gossip.agent.agent import Agent
 from gossip.agent.listening import listening
-from gossip.agent.node.driver import Driver
 from gossip.host_port import parse_port
 from gossip.serf.effects import Effect, MemberEvent
 from gossip.serf.members import MemberStatus, SerfMember
@@ -79,7 +79,7 @@ def seeds(cached: Sequence[str], registrations: Iterable[Registration]) -> tuple
     return tuple(dict.fromkeys((*cached, *hosts)))[:MAX_SEEDS]
 
 
-async def update_peer_cache(driver: Driver, path: Path) -> None:
+async def update_peer_cache(agent: Agent, path: Path) -> None:
     """Update the cache until cancelled. While the agent has no live peers, the cache is left unchanged."""
     saved: frozenset[str] = frozenset()
 
@@ -88,11 +88,11 @@ async def update_peer_cache(driver: Driver, path: Path) -> None:
             changed.set()
 
     changed = trio.Event()
-    with listening(driver.observers, observe):
+    with listening(agent.driver.observers, observe):
         while True:
             await trio.sleep(SAVE_INTERVAL)
             changed = trio.Event()
-            addresses = addresses_of(driver.node.members(), driver.node.name)
+            addresses = addresses_of(agent.driver.node.members(), agent.name)
             if addresses and saved != frozenset(addresses):
                 await _save(path, addresses)
                 saved = frozenset(addresses)

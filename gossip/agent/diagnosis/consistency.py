@@ -67,11 +67,11 @@ class _Question:
 class ConsistencyCheck:
     """Compares this agent's view with those of its peers. Each call of `look` sends a query if one is due."""
 
-    def __init__(self, driver: Driver, queries: QueryRouter) -> None:
+    def __init__(self, driver: Driver, queries: QueryRouter, on_news: Callable[[], None]) -> None:
         self._driver = driver
         self._queries = queries
         self._questions: dict[str, _Question] = {}  # the most recent query about each subject
-        self.on_news: Callable[[], None] = lambda: None  # called when all peers have responded to a query
+        self._on_news = on_news  # called when all peers have responded to a query
         self._token: int | None = None  # identifies the running query
         self._open: _Question | None = None
 
@@ -134,7 +134,7 @@ class ConsistencyCheck:
                     now = self._driver.now()
                     # Do not repeat old queries here, because the client may have stopped polling.
                     self._ask_new(self._subjects(now), now)
-                    self.on_news()
+                    self._on_news()
 
         request = QueryRequest(name=CONFLICT_QUERY, payload=subject.name.encode("utf-8", "surrogateescape"))
         try:

@@ -1,20 +1,19 @@
 """The entry point of ``--docker``: publish the servers that the `watcher` finds as tags of the agent."""
 
 import logging
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from functools import partial
 
 import trio
 
-from gossip.agent.docker.containers import ContainerServer
+from gossip.agent.agent import Agent, Extension
+from gossip.agent.docker.containers import Containers, ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.agent.docker.watcher import Watcher
 from gossip.errors import LocalProtocolError
 from gossip.serf.tags import SERVICE
-
-if TYPE_CHECKING:
-    from gossip.agent.agent import Agent
 
 STARTUP_TIMEOUT = 2.0
 """Seconds that the agent's start waits for the first containers."""
@@ -24,64 +23,73 @@ BATCH_INTERVAL = 0.1
 log = logging.getLogger("gossip.agent")
 
 
-async def announce_containers(agent: "Agent", nursery: trio.Nursery) -> None:
-    """Start announcing this host's labelled containers, and return once the running ones are in the tags.
-
-    If the agent joined the cluster before that, every load balancer would briefly remove these servers,
-    even the last server of a backend.
-
-    Raises:
-        ConfigError: DOCKER_HOST names a remote engine.
-    """
-    announcer = Announcer(agent)
-    watcher = Watcher(agent, candidate_sockets(agent.config.docker_socket, agent.environ), announcer.update)
-
-    async def follow_engine(_: "Agent") -> None:
-        async with trio.open_nursery() as tasks:
-            tasks.start_soon(announcer.run)
-            await watcher.run()
-
-    nursery.start_soon(agent.run_task, follow_engine)
-    with trio.move_on_after(STARTUP_TIMEOUT):
-        await watcher.scanned.wait()
-    announcer.announce()
+def with_containers(extension: Extension) -> Extension:
+    """Return `extension` with the parts that announce this host's labelled containers."""
+    announcer = Announcer()
+    stats = {**extension.stats, "containers": announcer.containers.instances}
+    return extension._replace(prepare=announcer.start, find_tags=announcer.find_tags, stats=stats)
 
 
 class Announcer:
     """Keeps the agent's service tags equal to a set of servers. Removals are immediate, additions batched."""
 
-    def __init__(self, agent: "Agent") -> None:
-        self._agent = agent
+    def __init__(self) -> None:
+        self.containers = Containers()
         self._wanted: frozenset[ContainerServer] = frozenset()
         self._announced: frozenset[ContainerServer] = frozenset()
         self._has_additions = trio.Event()
         self._logged = Allocation({}, 0, ())
 
-    def update(self, servers: frozenset[ContainerServer]) -> None:
+    async def start(self, agent: Agent, nursery: trio.Nursery) -> None:
+        """Start following the engine, and return once the running containers are in the tags.
+
+        If the agent joined the cluster before that, every load balancer would briefly remove these servers,
+        even the last server of a backend.
+
+        Raises:
+            ConfigError: DOCKER_HOST names a remote engine.
+        """
+        sockets = candidate_sockets(agent.config.docker_socket, agent.environ)
+        watcher = Watcher(agent, sockets, self.containers, partial(self.update, agent))
+
+        async def follow_engine(_: Agent) -> None:
+            async with trio.open_nursery() as tasks:
+                tasks.start_soon(self.run, agent)
+                await watcher.run()
+
+        nursery.start_soon(agent.run_task, follow_engine)
+        with trio.move_on_after(STARTUP_TIMEOUT):
+            await watcher.scanned.wait()
+        self._announce(agent)
+
+    def find_tags(self, own: Mapping[str, str], drained: Collection[str]) -> Mapping[str, str]:
+        """Return the tags of the announced servers. See `gossip.agent.tags.FindTags`."""
+        return allocate(self._announced, own, drained).tags
+
+    def update(self, agent: Agent, servers: frozenset[ContainerServer]) -> None:
         """Set the servers to announce."""
         self._wanted = servers
         if self._announced - servers:
-            self.announce()
+            self._announce(agent)
         elif servers != self._announced:
             self._has_additions.set()
 
-    async def run(self) -> None:
+    async def run(self, agent: Agent) -> None:
         """Announce additions, at most once per `BATCH_INTERVAL`."""
-        self._agent.find_tags = lambda own, drained: allocate(self._announced, own, drained).tags
         while True:
             await trio.sleep(BATCH_INTERVAL)
             await self._has_additions.wait()
             self._has_additions = trio.Event()
-            self.announce()
+            self._announce(agent)
 
-    def announce(self) -> None:
+    def _announce(self, agent: Agent) -> None:
         """Update the tags of the containers' services, and leave all other tags unchanged."""
         self._announced = self._wanted
-        agent = self._agent
-        allocation = allocate(self._announced, agent.own_tags, agent.found_out)
-        if allocation.tags != agent.found_tags:
+        tags, present = agent.tags, agent.driver.node.tags
+        allocation = allocate(self._announced, tags.own, tags.drained_containers(present))
+        if allocation.tags != tags.of_containers:
             with suppress(LocalProtocolError):  # the agent is leaving, which withdraws all its services
-                agent.set_tags(agent.driver.node.tags)
+                tags.replace(present)
         self._log_changes(allocation)
 
     def _log_changes(self, new: Allocation) -> None:

@@ -85,13 +85,17 @@ class Watcher:
     """Follows the engine at the first existing path in `sockets`, and passes its servers to `publish`."""
 
     def __init__(
-        self, agent: "Agent", sockets: Sequence[str], publish: Callable[[frozenset[ContainerServer]], None]
+        self,
+        agent: "Agent",
+        sockets: Sequence[str],
+        containers: Containers,
+        publish: Callable[[frozenset[ContainerServer]], None],
     ) -> None:
         self._agent = agent
         self._sockets = sockets
         self._publish_servers = publish
         self._client = EngineClient(sockets[0])
-        self._containers = Containers()
+        self._containers = containers
         self._refreshes: dict[str, trio.CancelScope] = {}
         self._inspection_slots = trio.CapacityLimiter(MAX_CONCURRENT_INSPECTIONS)
         self._log_limiter = LogRateLimiter()
@@ -105,7 +109,6 @@ class Watcher:
         Raises:
             StartError: the socket is a stale mount, which only a restart of the agent's container renews.
         """
-        self._agent.extra_stats["containers"] = self._containers.instances
         delay = MIN_RECONNECT_DELAY
         while True:
             self._client = EngineClient(first_existing(self._sockets))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -16,10 +17,9 @@ from gossip.agent.http.sse import EventBroadcaster
 from gossip.agent.node.connection_limits import ConnectionLimits
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Sequence
 
-    from gossip.agent.agent import Agent
-    from gossip.agent.http.exposition import Family
+    from gossip.agent.agent import Agent, Section
     from gossip.agent.http.message import Request, Routes
     from gossip.agent.ipc.listener import RpcListener
 
@@ -29,27 +29,26 @@ MAX_CONNECTIONS_PER_SOURCE = 48
 
 
 class HttpApp:
-    """Serves one agent's dashboard, API and metrics. Other components can add their own sections."""
+    """Serves one agent's dashboard, API and metrics. `sections` are those of the host program."""
 
-    def __init__(self, agent: Agent, listener: RpcListener) -> None:
+    def __init__(self, agent: Agent, listener: RpcListener, sections: Sequence[Section]) -> None:
         self.address = listener.address
-        self.metrics = Metrics(agent)
+        self.metrics = Metrics(agent, sections)
         api = Api(agent)
 
         async def cluster() -> object:
             return api.overview()
 
-        self._sections: dict[str, Callable[[], Awaitable[object]]] = {"cluster": cluster}
-        self._live = EventBroadcaster(self._sections)
+        self._live = EventBroadcaster({"cluster": cluster} | {each.name: each.read for each in sections})
         self._observers = (self._live.observe, self.metrics.observe)
         self._driver = agent.driver
-        agent.agreement.on_news = self._live.wake
         routes: Routes = {
             ("GET", "/"): show_page,
             ("GET", "/v1/events"): self._live.stream,
             ("GET", "/v1/openapi.json"): _describe,
             ("GET", "/metrics"): self.metrics.show,
             **api.routes,
+            **{("GET", f"/v1/{each.name}"): partial(_show, each) for each in sections},
         }
         names = (agent.name, agent.config.http.rpartition(":")[0], *agent.config.http_names)
         self._server = HttpServer(
@@ -58,21 +57,6 @@ class HttpApp:
             ConnectionLimits(MAX_CONNECTIONS, MAX_CONNECTIONS_PER_SOURCE),
             AccessControl(names, agent.config.http_auth).refuse,
         )
-
-    def add(
-        self,
-        name: str,
-        read: Callable[[], Awaitable[object]],
-        collect: Callable[[], Awaitable[Iterable[Family]]],
-    ) -> None:
-        """Serve `read` at ``/v1/<name>`` and on the dashboard, and add the metrics from `collect`."""
-
-        async def show(_request: Request) -> Response:
-            return await as_long_json(await read())
-
-        self._sections[name] = read
-        self._server.routes["GET", f"/v1/{name}"] = show
-        self.metrics.collectors.append(collect)
 
     def wake(self) -> None:
         """Notify open dashboards that something has changed."""
@@ -84,6 +68,10 @@ class HttpApp:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._live.run)
             nursery.start_soon(self._server.run)
+
+
+async def _show(section: Section, _request: Request) -> Response:
+    return await as_long_json(await section.read())
 
 
 async def _describe(_request: Request) -> Response:

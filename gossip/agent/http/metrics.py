@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import resource
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 from zlib import crc32
@@ -37,7 +37,7 @@ from gossip.serf.members import MemberStatus
 from gossip.version import build
 
 if TYPE_CHECKING:
-    from gossip.agent.agent import Agent
+    from gossip.agent.agent import Agent, Section
     from gossip.serf.members import SerfMember
 
 DELAY_WINDOW = 60.0
@@ -65,10 +65,10 @@ COUNTED = {
 
 
 class Metrics:
-    """Counts effects and responds to scrapes. Other components add their metrics through `collectors`."""
+    """Counts effects and responds to scrapes. It also reports the metrics of `sections`."""
 
-    def __init__(self, agent: Agent) -> None:
-        self.collectors: list[Callable[[], Awaitable[Iterable[Family]]]] = []
+    def __init__(self, agent: Agent, sections: Iterable[Section]) -> None:
+        self._sections = sections
         self._agent = agent
         self._version = build()  # read at the start, because an upgrade replaces the files of a running agent
         self._seen: Counter[type] = Counter()
@@ -87,8 +87,8 @@ class Metrics:
     async def show(self, _request: Request) -> Response:
         """Respond to a scrape."""
         families = [*self._counted(), *self._members(), *self._traffic(), *self._process()]
-        for collect in self.collectors:
-            families += await collect()
+        for section in self._sections:
+            families += await section.collect()
         return Response(expose(families).encode(), content_type=CONTENT_TYPE)
 
     def _counted(self) -> Iterator[Family]:

@@ -17,7 +17,7 @@ from gossip.agent.log.exceptions import BugReporter
 from gossip.serf.effects import MemberEvent
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 
     from gossip.agent.http.message import Request
     from gossip.serf.effects import Effect
@@ -38,7 +38,7 @@ KEEPALIVE_INTERVAL = 15.0
 class EventBroadcaster:
     """Sends the `sections`, by name, to all readers."""
 
-    def __init__(self, sections: dict[str, Callable[[], Awaitable[object]]]) -> None:
+    def __init__(self, sections: Mapping[str, Callable[[], Awaitable[object]]]) -> None:
         self._sections = sections
         self._bugs = BugReporter()
         self._readers = 0

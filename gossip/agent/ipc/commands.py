@@ -117,7 +117,7 @@ async def change_tags(agent: Agent, request: IpcRequest) -> None:
     current = agent.driver.node.tags
     kept = {name: value for name, value in current.items() if name not in wanted.delete}
     tags = kept | {name: _new_tag_value(name, wanted, current) for name in wanted.tags}
-    own = agent.without_found(tags)
+    own = agent.tags.without_containers(tags)
     try:
         encode_tags(own)
     except LocalProtocolError:
@@ -206,6 +206,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
     machine = os.uname()
     encrypted = {"encrypted": str(driver.is_encrypted).lower()}
     faults = {fault.check: f"{fault.seen}; {fault.remedy}" for fault in agent.network.summary()}
+    rejection = agent.reloader.rejection if agent.reloader else ""
     return Stats(
         {
             "agent": {"name": driver.node.name},
@@ -234,6 +235,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
             **({"network": faults} if faults else {}),
             **({"keyring": {"problem": problem}} if (problem := agent.keys.restart_problem()) else {}),
             **{section: read() for section, read in agent.extra_stats.items()},
+            **({"reload": {"rejected": rejection}} if rejection else {}),
         }
     )
 

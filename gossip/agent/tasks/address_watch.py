@@ -87,8 +87,7 @@ async def watch_address(
     log.error(
         "address lost: stopping so that a supervisor can restart the agent", extra={"addr": watched.host}
     )
-    agent.stop_reason = f"no network interface has its address {watched.host} any more"
-    agent.stop(EXIT_MOVED)
+    agent.abort(f"no network interface has its address {watched.host} any more", EXIT_MOVED)
 
 
 class _WatchedAddress:

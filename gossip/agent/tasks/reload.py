@@ -10,10 +10,10 @@ from __future__ import annotations
 import logging
 import os
 from base64 import b64encode
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
 import trio
@@ -21,18 +21,15 @@ import trio
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import key_file_version, refresh_variables
-from gossip.drain.protocol import out_name
-from gossip.drain.releases import deploy_tags
 from gossip.errors import GossipError
 from gossip.settings.setting import live_settings
 
 if TYPE_CHECKING:
-    from gossip.agent.agent import Agent
+    from gossip.agent.node.driver import Driver
     from gossip.ipc.reload_bodies import ReloadResult
 
 RELOADED = live_settings(AgentConfig)
 """The settings that a reload applies; a change of any other needs a restart."""
-STATS_SECTION = "reload"
 _INTERRUPTED = "the reload ended with an internal error: see the log"
 
 log = logging.getLogger("gossip.agent")
@@ -56,6 +53,16 @@ Load = Callable[[], AgentConfig | LoadedSettings]
 """Reads the settings again. It may block, and raises `GossipError` to reject the reload."""
 
 
+class ReloadedAgent(Protocol):
+    """The parts of `gossip.agent.agent.Agent` that a reload uses."""
+
+    config: AgentConfig
+    driver: Driver
+
+    def apply_settings(self, fresh: AgentConfig) -> None:
+        """Apply the `RELOADED` settings. If it raises `GossipError`, nothing has changed."""
+
+
 @dataclass
 class _Request:
     """All requests that the next reload serves."""
@@ -68,8 +75,8 @@ class _Request:
 class Reloader:
     """Reloads an agent's configuration on request by calling `load`. Keep `run` running."""
 
-    def __init__(self, agent: Agent, load: Load) -> None:
-        self.rejection = ""
+    def __init__(self, agent: ReloadedAgent, load: Load) -> None:
+        self.rejection = ""  # why the last reload was rejected, or "" if it succeeded
         self._agent = agent
         self._load = load
         self._next = _Request()
@@ -102,15 +109,8 @@ class Reloader:
                 # A traceback would not help with an operator's mistake.
                 log.error("cannot reload the configuration", extra={"reason": error})  # noqa: TRY400
             finally:
-                self._note_rejection(request.result.rejected)
+                self.rejection = request.result.rejected
                 request.finished.set()
-
-    def _note_rejection(self, reason: str) -> None:
-        self.rejection = reason
-        if reason:
-            self._agent.extra_stats[STATS_SECTION] = lambda: {"rejected": reason}
-        else:
-            self._agent.extra_stats.pop(STATS_SECTION, None)
 
     async def _reload(self) -> ReloadResult:
         refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
@@ -127,18 +127,8 @@ class Reloader:
         )
 
     def _accept(self, fresh: AgentConfig) -> None:
-        agent = self._agent
-        present, own = agent.driver.node.tags, agent.own_tags
-        tags = {_current_name(name, present): value for name, value in fresh.tags.items()}
-        tags |= deploy_tags(present)
-        # The tags come first, because only they can still be rejected. They may also have changed over RPC.
-        if tags != own:
-            found = {name: tag for name, tag in present.items() if name not in own}
-            agent.set_tags(found | tags)
-        agent.use_handlers(fresh.event_handlers)
-        agent.ring.set_level(fresh.log_level)
-        agent.config = msgspec.structs.replace(agent.config, **{key: getattr(fresh, key) for key in RELOADED})
-        self._note_rejection("")
+        self._agent.apply_settings(fresh)
+        self.rejection = ""
 
     async def restart_keys(self, fresh: AgentConfig) -> list[str]:
         """Return the settings in `fresh` that only a restart can apply."""
@@ -164,11 +154,6 @@ async def accept_alone(accept: Accept) -> ReloadResult:
 
     accept()
     return ReloadResult()
-
-
-def _current_name(tag: str, present: Container[str]) -> str:
-    """Return the name under which to advertise `tag`, so that a drained service stays drained."""
-    return out_name(tag) if out_name(tag) in present else tag
 
 
 def changed_keys(before: msgspec.Struct, after: msgspec.Struct) -> list[str]:

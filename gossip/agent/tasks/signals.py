@@ -6,14 +6,11 @@ send it for a planned stop. `leave_on_terminate` and `skip_leave_on_interrupt` c
 
 import logging
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import trio
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.tasks.reload import Reloader
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
@@ -24,25 +21,13 @@ SIGNAL_REPEAT = 1.0
 log = logging.getLogger("gossip.agent")
 
 
-@contextmanager
-def surviving_early_reloads() -> Iterator[None]:
-    """Ignore SIGHUP until `receive_signals` runs. A starting agent reads its configuration anyway."""
-    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGHUP, before)
-
-
 async def receive_signals(
-    agent: "Agent",
-    reloader: Reloader | None,
-    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    agent: "Agent", task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Handle SIGTERM and SIGINT (leave or stop), SIGHUP (reload) and SIGUSR1 (dump the recording).
 
-    Another SIGTERM or SIGINT during the leave stops the agent immediately. Without a `reloader`, SIGHUP is
-    ignored.
+    Another SIGTERM or SIGINT during the leave stops the agent immediately. An agent that cannot reload
+    ignores SIGHUP.
     """
     handled = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
     with trio.open_signal_receiver(*handled) as signals:
@@ -50,8 +35,8 @@ async def receive_signals(
         interrupted_at: float | None = None
         async for number in signals:
             if number == signal.SIGHUP:
-                if reloader is not None:
-                    reloader.request()
+                if agent.reloader is not None:
+                    agent.reloader.request()
             elif number == signal.SIGUSR1:
                 _dump(agent)
             elif not _leaves_on(number, agent.config):

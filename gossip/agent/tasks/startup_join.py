@@ -59,7 +59,7 @@ def report_start(agent: "Agent") -> None:
         }
         | ({"key": driver.key_name} if driver.is_encrypted else {})
         | ({"label": config.label} if config.label else {})
-        | ({"http": agent.site.address} if agent.site else {}),
+        | ({"http": agent.dashboard.address} if agent.dashboard else {}),
     )
     bound = driver.transport.bound
     warn_about_addresses(config, bound, me.address, agent.rpc_address, is_encrypted=driver.is_encrypted)
@@ -122,7 +122,6 @@ async def join_at_start(agent: "Agent") -> None:
             return
         log.info("joined", extra={"contacted": result.contacted})
     if config.retry_join and not agent.is_leaving:
-        await trio.lowlevel.checkpoint()  # a task that starts at the same time sets `cached_seeds`
         joins.start_checks()
         retries = RetryJoin(agent)
         agent.driver.observers.append(retries.observe)

@@ -225,7 +225,7 @@ async def test_earlier_departures_are_counted_and_listed_on_request():
             browser.close()
 
     async with churned_cluster() as agent:
-        await trio.to_thread.run_sync(check, f"http://{agent.site.address}")
+        await trio.to_thread.run_sync(check, f"http://{agent.dashboard.address}")
 
 
 def answers(page: str) -> bool:

@@ -9,6 +9,7 @@ from functools import partial
 import msgpack
 import trio
 
+from gossip.agent.agent import Extension
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.service import Agent, run
 from gossip.wire.address import Address
@@ -27,11 +28,12 @@ async def running(name: str, host: str, **settings: object) -> AsyncIterator[Age
     detects_failures = settings.pop("detects_failures", False)
     observers = settings.pop("observers", ())
     panels = settings.pop("panels", ())
+    extension = settings.pop("extension", Extension())
     defaults = {"node_name": name, "bind": f"{host}:0", "rpc_addr": f"{host}:0"}
     config = AgentConfig(**profile.SETTINGS | defaults | settings)
     async with trio.open_nursery() as nursery:
         agent = await nursery.start(
-            partial(run, config, observers=observers, panels=panels, handle_signals=False)
+            partial(run, config, extension, observers=observers, panels=panels, handle_signals=False)
         )
         if detects_failures:
             profile.detect_failures(agent)

@@ -2,20 +2,19 @@
 
 import pytest
 
+from gossip.agent.agent import Extension
 from tests.integration.agent.harness import eventually, running, statuses, where
 
 pytestmark = pytest.mark.trio
-
-
-async def mark_cached(agent):
-    agent.cached_seeds = agent.config.retry_join
 
 
 @pytest.mark.parametrize("prefix", ["web/", ""], ids=["named", "from 0.4.0"])
 async def test_cached_member_is_joined(prefix):
     async with running("web", "127.1.68.1") as web:
         seeds = (f"{prefix}{where(web)}",)
-        async with running("lb", "127.1.68.2", retry_join=seeds, panels=[mark_cached]) as lb:
+        async with running(
+            "lb", "127.1.68.2", retry_join=seeds, extension=Extension(cached_seeds=seeds)
+        ) as lb:
             await eventually(lambda: "web" in statuses(lb), "the join")
 
 
@@ -23,7 +22,9 @@ async def test_another_agent_at_a_cached_address_is_not_joined(caplog):
     caplog.set_level("INFO", "gossip")
     async with running("staging", "127.1.68.3") as staging:
         seeds = (f"web/{where(staging)}",)
-        async with running("lb", "127.1.68.4", retry_join=seeds, panels=[mark_cached]) as lb:
+        async with running(
+            "lb", "127.1.68.4", retry_join=seeds, extension=Extension(cached_seeds=seeds)
+        ) as lb:
 
             def is_rejected():
                 return any("is not web" in str(vars(record).get("reason")) for record in caplog.records)

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from gossip.agent.tasks.signals import surviving_early_reloads
+from gossip.agent.service import surviving_early_reloads
 from tests.support.waiting import TIMEOUT
 
 HOST = "127.1.50.{}"

@@ -76,7 +76,7 @@ async def test_only_an_unfiltered_terminal_omits_departures_and_nothing_raises_a
         assert "old-" not in metrics
 
     async with churned_cluster() as agent:
-        await trio.to_thread.run_sync(check, agent.rpc_address, agent.site.address)
+        await trio.to_thread.run_sync(check, agent.rpc_address, agent.dashboard.address)
 
 
 @pytest.mark.system

@@ -62,7 +62,7 @@ async def test_a_user_managed_file_has_weights_only_while_a_member_advertises_on
         canary = await scene.join_server("b", ports["b"])
         await scene.runs("a", "b")
         await has_weights(site, a=default, b=default)
-        worker, tags = (await site.haproxy.master.processes()).worker, canary.own_tags
+        worker, tags = (await site.haproxy.master.processes()).worker, canary.tags.own
 
         canary.set_tags(tags | {"weight.nodes": "5%"})
         await has_weights(site, a=95, b=5)

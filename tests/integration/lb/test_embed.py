@@ -71,7 +71,7 @@ async def test_a_deploy_waits_for_any_balancer() -> None:
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(lb.run_balancer, agent, table)
-        await eventually_async(lambda: agent.own_tags)
+        await eventually_async(lambda: agent.tags.own)
         await join(agent, a, b)
         await eventually_async(lambda: table.servers == ["a", "b"])
         command = [sys.executable, "-m", "gossip", "deploy", f"--rpc-addr={a.rpc_address}", "true"]
@@ -112,7 +112,7 @@ async def test_any_balancer_does_not_blame_a_proven_release_for_a_later_outage(m
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(lb.run_balancer, agent, table)
-        await eventually_async(lambda: agent.own_tags)
+        await eventually_async(lambda: agent.tags.own)
         await join(agent, a, b)
         await eventually_async(lambda: history.record(("web", "a"), "v1").is_proven)
         await join(agent, c)

@@ -1,5 +1,6 @@
 """The Python API and its reference page list the same names."""
 
+import ast
 import inspect
 import pydoc
 import re
@@ -48,6 +49,18 @@ def test_trio_and_asyncio_agents_take_the_same_arguments(name):
     trio_method, asyncio_method = getattr(gossip.Agent, name), getattr(gossip.AsyncioAgent, name)
     assert inspect.signature(trio_method).parameters == inspect.signature(asyncio_method).parameters
     assert inspect.iscoroutinefunction(trio_method) == inspect.iscoroutinefunction(asyncio_method)
+
+
+def test_no_module_assigns_an_attribute_of_the_agent():
+    assigned = []
+    for path in (*ROOT.glob("gossip/**/*.py"), *ROOT.glob("lb/**/*.py")):
+        if not re.search(r"agent: \"?\w*Agent\b", text := path.read_text()) or "sim" in path.parts[-3:]:
+            continue
+        for node in ast.walk(ast.parse(text)):
+            is_target = isinstance(node, ast.Attribute | ast.Subscript) and isinstance(node.ctx, ast.Store)
+            if is_target and re.fullmatch(r"(self\._)?agent\.\w+(\[.*\])?", ast.unparse(node)):
+                assigned.append(f"{path.relative_to(ROOT)}:{node.lineno}")
+    assert assigned == []
 
 
 def test_dir_and_help_show_the_lazy_public_names():

@@ -15,16 +15,16 @@ pytestmark = pytest.mark.trio
 
 
 class TagsOnly:
-    """A `HoldingAgent` that has nothing but tags."""
+    """An agent that has nothing but tags."""
 
     def __init__(self, nursery, path, *restored):
         self.driver = SimpleNamespace(node=SimpleNamespace(tags=with_holds(WEB, restored)))
-        self.keeper = HoldKeeper(self.driver.node.tags, path)
+        self.keeper = HoldKeeper(self.driver, self.set_tags, path)
         nursery.start_soon(self.keeper.run, self)
 
     def set_tags(self, tags):
         self.driver.node.tags = tags
-        self.keeper.note(self)
+        self.keeper.note()
 
     async def phases_after(self, seconds):
         await trio.sleep(seconds)

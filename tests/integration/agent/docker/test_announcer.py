@@ -6,6 +6,7 @@ import socket
 import pytest
 import trio
 
+from gossip.agent.agent import Extension
 from gossip.agent.docker import watcher
 from gossip.errors import ConfigError, StartError
 from tests.integration.agent.harness import running
@@ -20,14 +21,12 @@ async def test_an_agent_without_an_engine_runs_and_logs_the_reason(tmp_path, cap
 
 
 async def test_an_agent_inside_a_balancer_does_not_open_the_socket(tmp_path, caplog):
-    async def balancer(_agent):
-        await trio.sleep_forever()
-
+    balancer = Extension(allows_docker=False)
     path = tmp_path / "docker.sock"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as engine:
         engine.bind(str(path))
         engine.listen()
-        async with running("a", "127.1.78.2", docker=True, docker_socket=str(path), panels=[balancer]):
+        async with running("a", "127.1.78.2", docker=True, docker_socket=str(path), extension=balancer):
             assert "does not read the engine's socket" in caplog.text
             with pytest.raises(
                 BlockingIOError

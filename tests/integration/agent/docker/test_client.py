@@ -8,6 +8,7 @@ import trio
 
 from gossip.agent.docker import client as limits
 from gossip.agent.docker.client import EngineClient, EngineError
+from gossip.agent.docker.containers import Containers
 from gossip.agent.docker.watcher import Watcher
 from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
@@ -135,7 +136,7 @@ async def test_the_watcher_does_not_fall_back_to_podman_while_docker_restarts(tm
         serving(tmp_path / "podman", None) as (podman, to_podman),
         trio.open_nursery() as nursery,
     ):
-        watcher = Watcher(agent, (docker.path, podman.path), lambda _: None)
+        watcher = Watcher(agent, (docker.path, podman.path), Containers(), lambda _: None)
         nursery.start_soon(watcher.run)
         await watcher.scanned.wait()
         assert len(to_docker) == 2

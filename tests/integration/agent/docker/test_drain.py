@@ -3,6 +3,7 @@
 import msgspec
 import trio
 
+from gossip.agent.agent import Extension
 from gossip.agent.tasks.reload import Reloader
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from gossip.ipc.client import Client
@@ -12,8 +13,11 @@ from tests.integration.agent.harness import eventually, running
 async def test_undrain_announces_the_current_containers(tmp_path):
     addresses = {"svc.web": ":32768 :32769"}
     file = tmp_path / "tags"
-    async with running("a", "127.1.78.9", tags_file=str(file), rpc_addr=f"unix:{tmp_path}/rpc") as agent:
-        agent.find_tags = lambda own, out: {tag: addresses[tag] for tag in addresses if tag not in own}
+    docker = Extension(
+        find_tags=lambda own, out: {tag: addresses[tag] for tag in addresses if tag not in own}
+    )
+    settings = {"tags_file": str(file), "rpc_addr": f"unix:{tmp_path}/rpc"}
+    async with running("a", "127.1.78.9", extension=docker, **settings) as agent:
         agent.set_tags({"dc": "eu"})
 
         def send(tags, deleted):
@@ -43,23 +47,26 @@ async def test_undrain_announces_the_current_containers(tmp_path):
 async def test_a_held_service_is_never_announced_after_a_restart_of_the_agent():
     hold = Hold("abc123", Kind.DRAIN, Phase.RUNNING, 1, (Target("web"),))
 
+    found = {}
+    docker = Extension(find_tags=lambda own, out: {} if {"svc.web", "out.web"} & own.keys() else dict(found))
+
     def announce(agent, ports):
-        agent.find_tags = lambda own, out: {} if {"svc.web", "out.web"} & own.keys() else {"svc.web": ports}
+        found["svc.web"] = ports
         agent.set_tags(agent.driver.node.tags)
         return agent.driver.node.tags
 
-    async with running("a", "127.1.78.13", bind="127.1.78.13:7946") as agent:
+    async with running("a", "127.1.78.13", bind="127.1.78.13:7946", extension=docker) as agent:
         agent.set_tags(with_holds(announce(agent, ":32768"), [hold]))
-    async with running("a", "127.1.78.13", bind="127.1.78.13:7946") as agent:
+    async with running("a", "127.1.78.13", bind="127.1.78.13:7946", extension=docker) as agent:
         assert announce(agent, ":32769") == {"out.web": ":32769", hold.tag: hold.value}
         assert announce(agent, ":32770") == {"out.web": ":32770", hold.tag: hold.value}
         agent.set_tags(with_holds(agent.driver.node.tags, []))
-        assert (agent.driver.node.tags, agent.own_tags) == ({"svc.web": ":32770"}, {})
+        assert (agent.driver.node.tags, agent.tags.own) == ({"svc.web": ":32770"}, {})
 
 
 async def test_a_reload_keeps_a_service_drained():
-    async with running("a", "127.1.78.10", tags={"dc": "eu"}) as agent:
-        agent.find_tags = lambda own, out: {"svc.web": ":32768"}
+    docker = Extension(find_tags=lambda own, out: {"svc.web": ":32768"})
+    async with running("a", "127.1.78.10", tags={"dc": "eu"}, extension=docker) as agent:
         agent.set_tags({"dc": "eu"})
         agent.set_tags({"dc": "eu", "out.web": ":32768"})
         fresh = msgspec.structs.replace(agent.config, tags={"dc": "us"})
@@ -67,6 +74,6 @@ async def test_a_reload_keeps_a_service_drained():
         async with trio.open_nursery() as nursery:
             nursery.start_soon(reloader.run)
             reloader.request()
-            await eventually(lambda: agent.own_tags == {"dc": "us"}, "the reload")
+            await eventually(lambda: agent.tags.own == {"dc": "us"}, "the reload")
             nursery.cancel_scope.cancel()
         assert agent.driver.node.tags == {"dc": "us", "out.web": ":32768"}

@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import trio
 
+from gossip.agent.agent import Extension, Section
 from gossip.agent.http import sse
 from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.http.web import ask
@@ -16,7 +17,7 @@ HTTP = {"http": "127.0.0.1:0"}
 @asynccontextmanager
 async def reading(agent):
     """Open the stream, and yield a function that waits until a condition holds for the streamed state."""
-    host, _, port = agent.site.address.rpartition(":")
+    host, _, port = agent.dashboard.address.rpartition(":")
     async with await trio.open_tcp_stream(host, int(port)) as stream:
         await stream.send_all(b"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
         received = b""
@@ -51,9 +52,9 @@ async def test_no_snapshot_is_taken_without_readers(monkeypatch):
     async with running("a", "127.135.1.3", **HTTP) as agent:
         async with reading(agent) as until:
             await until(has("a", "alive"))
-            assert agent.site._live._latest
-        await eventually(lambda: not agent.site._live._readers, "the reader's end")
-        assert not agent.site._live._latest
+            assert agent.dashboard._live._latest
+        await eventually(lambda: not agent.dashboard._live._readers, "the reader's end")
+        assert not agent.dashboard._live._latest
 
 
 async def test_number_of_readers_is_limited(monkeypatch):
@@ -75,10 +76,10 @@ async def test_failing_section_does_not_affect_the_others(caplog):
     async def nothing():
         return ()
 
-    async with running("a", "127.135.1.5", **HTTP) as agent, reading(agent) as until:
+    sections = [Section("broken", broken, nothing), Section("unspeakable", unspeakable, nothing)]
+    extension = Extension(sections=lambda _: sections)
+    async with running("a", "127.135.1.5", extension=extension, **HTTP) as agent, reading(agent) as until:
         await until(has("a", "alive"))
-        agent.site.add("broken", broken, nothing)
-        agent.site.add("unspeakable", unspeakable, nothing)
         async with running("b", "127.135.1.6") as b:
             await join(agent, b)
             await until(has("b", "alive"))

@@ -132,12 +132,12 @@ async def test_agent_is_not_ready_while_leaving():
 
 async def test_idle_clients_are_evicted_for_an_active_one():
     async with running("a", "127.134.1.11", **HTTP) as agent, AsyncExitStack() as silent:
-        host, _, port = agent.site.address.rpartition(":")
+        host, _, port = agent.dashboard.address.rpartition(":")
         for _ in range(2 * app.MAX_CONNECTIONS):
             await silent.enter_async_context(await trio.open_tcp_stream(host, int(port)))
         assert await ask_json(agent, "/healthz") == {"status": "alive"}
         most = app.MAX_CONNECTIONS_PER_SOURCE
-        assert len(agent.site._server.places) in (most - 1, most)  # the one that asked may have gone
+        assert len(agent.dashboard._server.places) in (most - 1, most)  # the one that asked may have gone
 
 
 def test_http_modules_are_not_imported_without_the_setting():

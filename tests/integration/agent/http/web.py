@@ -13,7 +13,7 @@ from tests.support.waiting import TIMEOUT
 
 async def ask(agent: Agent, path: str, *, method: str = "GET", **headers: str) -> tuple[int, str, bytes]:
     """Return the response's status, headers and body. `host=""` omits the Host header."""
-    host, _, port = agent.site.address.rpartition(":")
+    host, _, port = agent.dashboard.address.rpartition(":")
     sent = {"Host": f"{host}:{port}", "Connection": "close"}
     sent |= {name.replace("_", "-").title(): value for name, value in headers.items()}
     version = "1.1" if sent["Host"] else "1.0"
