@@ -1,10 +1,5 @@
 """Serf's configuration files work unchanged, as one file, several files or a directory."""
 
-import json
-import re
-import shutil
-import subprocess
-
 import pytest
 
 from gossip.agent.config.cross_checks import config_warnings
@@ -14,6 +9,7 @@ from gossip.errors import ConfigError
 from gossip.settings.config_files import MAX_FILES
 from gossip.settings.setting import settings_of
 from gossip.settings.unsupported import absent_flag, absent_key
+from tests.unit.settings.serf_json_harness import SERF_FLAGS, error_of, load, write
 
 SERF_KEYS = [
     "node_name",
@@ -60,56 +56,6 @@ SERF_KEYS = [
     "msgpackusenewtimeformat",
 ]
 """docs/protocol 8.2, with the keys of Serf 0.10."""
-SERF_FLAGS = [
-    "bind",
-    "advertise",
-    "iface",
-    "config-file",
-    "config-dir",
-    "discover",
-    "encrypt",
-    "keyring-file",
-    "event-handler",
-    "join",
-    "replay",
-    "log-level",
-    "node",
-    "profile",
-    "protocol",
-    "rejoin",
-    "retry-join",
-    "retry-interval",
-    "retry-max",
-    "role",
-    "rpc-addr",
-    "snapshot",
-    "tag",
-    "tags-file",
-    "syslog",
-    "broadcast-timeout",
-    "disable-compression",
-    "mdns-iface",
-    "mdns-disable-ipv4",
-    "mdns-disable-ipv6",
-]
-"""docs/protocol 8.1, with those of Serf's development branch."""
-
-
-def write(path, content):
-    path.write_text(content if isinstance(content, str) else json.dumps(content))
-    return path
-
-
-def load(tmp_path, *contents, **flags):
-    files = [write(tmp_path / f"{number}.json", content) for number, content in enumerate(contents)]
-    return load_config({"node_name": "a"} | flags, files, {})
-
-
-def error_of(tmp_path, *contents, **flags):
-    with pytest.raises(ConfigError) as caught:
-        load(tmp_path, *contents, **flags)
-    assert "\n" not in str(caught.value)
-    return str(caught.value)
 
 
 def test_serf_file_with_many_keys_is_accepted_unchanged(tmp_path):
@@ -323,56 +269,3 @@ def test_error_names_the_key_or_value_as_spelled_in_the_file(tmp_path, content, 
 )
 def test_file_without_a_json_object_is_rejected_in_one_line(tmp_path, text, problem):
     assert error_of(tmp_path, text) == f"{tmp_path}/0.json {problem}"
-
-
-def ask_serf(*words):
-    """Start a real agent that reads its configuration and then stops at a profile it does not know."""
-    done = subprocess.run(
-        ["serf", "agent", *words, "-profile=none"], capture_output=True, text=True, timeout=30, check=False
-    )
-    return "Unknown profile: none" in done.stdout, done.stdout
-
-
-@pytest.mark.serf
-@pytest.mark.parametrize(
-    ("content", "is_taken"),
-    [
-        ({"Node_Name": "a"}, True),
-        ({"node-name": "a"}, False),
-        ({"bogus": 1}, False),
-        ({"node_name": 3}, False),
-        ({"advertise": None, "tags": None, "start_join": None}, True),
-        ({"retry_max_attempts": "3"}, False),
-        ({"retry_interval": "1h2m3.5s"}, True),
-        ({"retry_interval": "5x"}, False),
-        ({"leave_on_terminate": "x"}, False),
-        ({"tags": {"a": 1}}, False),
-        ({"syslog_facility": "LOCAL7", "statsd_addr": ""}, True),
-        ({"tags": {"a": None}}, True),
-        ({"retry_interval": "+5s", "reconnect_interval": "200ms"}, True),
-        ({"bind": ":7946", "rpc_addr": ":7373", "start_join": [""]}, True),
-        ({"encrypt_key": "AAECAwQF\nBgcICQoLDA0ODw==\n"}, True),
-        ({"event_handlers": ["user:=a.sh", "query:=a.sh"]}, True),
-        ({"event_handlers": ["member-none=a.sh"]}, False),
-        ("[]", False),
-        ("", False),
-        ('{"a":', False),
-    ],
-)
-def test_real_serf_accepts_and_rejects_the_same_files(tmp_path, content, is_taken):
-    file = write(tmp_path / "0.json", content)
-    assert ask_serf(f"-config-file={file}")[0] is is_taken
-    if is_taken:
-        load(tmp_path, content)
-    else:
-        error_of(tmp_path, content)
-
-
-@pytest.mark.serf
-def test_every_flag_in_the_help_of_the_real_serf_is_in_our_list():
-    done = subprocess.run(
-        [shutil.which("serf"), "agent", "-help"], capture_output=True, text=True, timeout=30
-    )
-    flags = re.findall(r"^  -([a-z-]+)", done.stdout + done.stderr, re.MULTILINE)
-    assert len(flags) > 20
-    assert set(flags) <= set(SERF_FLAGS)

@@ -1,7 +1,6 @@
 """Hostile member names, tags and addresses cannot inject text into haproxy.cfg."""
 
 import re
-import subprocess
 
 import pytest
 from hypothesis import example, given
@@ -11,6 +10,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
 from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from tests.unit.lb.render.hostile_text import NAMES
 
 CONFIG = PlanConfig(weight_tag="weight", backend_tag="app", backends=("web", "api"), allow_loopback=True)
 SETTINGS = RenderConfig(
@@ -23,52 +23,6 @@ SERVER_LINE = re.compile(
 )
 EMPTY = RENDERER.render(plan_members([], CONFIG).plan)
 
-NAMES = [
-    "x 127.0.0.1:1\nlisten evil\n bind *:6666\n stats admin if TRUE\n",
-    "x 127.0.0.1:1 ssl verify none #",
-    '"${SECRET}"',
-    '"$SECRET"',
-    "${SECRET}",
-    "$HOME",
-    "x;shutdown frontend http",
-    "x; set server web/y state maint",
-    "x\nshutdown frontend http",
-    "x\r\nlisten evil",
-    "x\x00y",
-    "x\x1b[31mred",
-    "x\x7f",
-    "x\tbackup",
-    "x # comment",
-    "#x",
-    "x\\",
-    "x\\\n",
-    "x\\ y",
-    "'x'",
-    "`id`",
-    "$(id)",
-    "%[env(SECRET)]",
-    "{{ 7 * 7 }}",
-    "{% raw %}",
-    "{# x #}",
-    "x/y",
-    "../../etc/passwd",
-    "-x",
-    ".x",
-    "x" * 300,
-    "x" * 3000,
-    "é" * 150,
-    "\udcff\udcfe",
-    "\u2028listen evil",
-    "\u0085listen evil",
-    "\u202egnirts",
-    " ",
-    "\n",
-    "server",
-    "default_backend",
-    "web 1",
-    "web\t1",
-    "web-1",
-]
 TAGS = [
     {"port": "80 check\nlisten evil"},
     {"port": "80;"},
@@ -194,11 +148,3 @@ def test_no_member_input_can_inject_text_into_the_file(facts):
     assert_only_server_lines_were_added(content, len(planned.plan.servers))
     assert inspect(content, EMPTY, planned.plan) == ()
     assert len(planned.plan.servers) + len(planned.rejections) == len(facts)
-
-
-@pytest.mark.haproxy
-def test_haproxy_accepts_the_file_with_all_hostile_names(tmp_path):
-    path = tmp_path / "haproxy.cfg"
-    path.write_bytes(render(fact(name, host=f"10.0.0.{i}") for i, name in enumerate(NAMES, 1))[1])
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr

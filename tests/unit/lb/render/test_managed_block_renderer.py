@@ -1,8 +1,6 @@
 """Adding servers to a user-managed haproxy.cfg preserves the operator's lines and gives a valid file."""
 
 import re
-import subprocess
-from pathlib import Path
 
 import pytest
 from hypothesis import example, given
@@ -14,7 +12,7 @@ from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest, find_digest, 
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
-from tests.unit.lb.render.sample_configs import DEFAULTS, ORDINARY, plan, rendered
+from tests.unit.lb.render.sample_configs import ORDINARY, plan, rendered
 
 lines_of_people = st.sampled_from(
     [
@@ -63,44 +61,6 @@ def test_user_lines_are_preserved_and_rendering_is_idempotent(
     assert renderer.inspect(content, plan(*members)) == ()
     again = ManagedBlockRenderer(content, ("nodes",), RenderConfig())
     assert again.render(plan(*members)) == content
-
-
-def verdict(text: str, folder: Path) -> str:
-    """Return HAProxy's output for a file, which is "" if the file is valid and causes no warning."""
-    path = folder / "haproxy.cfg"
-    path.write_text(
-        text.replace("/run/haproxy", str(folder)).replace("/var/lib/gossip-lb/server-state", "/dev/null")
-    )
-    done = subprocess.run(["haproxy", "-c", "-q", "-f", path], capture_output=True, text=True, check=False)
-    return done.stderr
-
-
-HEAD = f"global\n    zero-warning\n{DEFAULTS}"
-FRONTEND = "frontend www\n    bind 127.0.0.1:8080\n    default_backend nodes\n"
-
-
-@pytest.mark.haproxy
-@pytest.mark.parametrize(
-    "text",
-    [
-        ORDINARY,
-        ORDINARY.replace("global\n\tmaxconn 2000\n", ""),
-        f"{HEAD}listen nodes\n    bind 127.0.0.1:8080\n",
-        f"{HEAD}{FRONTEND}backend nodes\n    mode tcp\n".replace(
-            "default_backend", "mode tcp\n    default_backend"
-        ),
-        f"{HEAD}{FRONTEND}backend nodes\n    tcp-request content accept\n    http-request deny if FALSE\n"
-        "    redirect location / if FALSE\n    use-server own if FALSE\n    server own 10.9.9.9:80\n",
-        f"{HEAD}{FRONTEND}backend nodes\n.if defined(X)\n    http-request deny\n    balance first\n.endif\n",
-        f"{HEAD}{FRONTEND}backend nodes\n    acl idempotent method GET\n    cookie S insert\n",
-        f"{HEAD}{FRONTEND}backend nodes\n    server-template t 2 10.0.0.77:80 check\n",
-        f"{HEAD}{FRONTEND}backend nodes\n    retry-on none\n    default-server inter 3s fall 5 no-check\n",
-        f"{HEAD}{FRONTEND}backend nodes\n    option httpchk\n".replace("\n", "\r\n"),
-    ],
-)
-def test_haproxy_accepts_ordinary_files_without_a_warning(text: str, tmp_path: Path) -> None:
-    assert verdict(text, tmp_path) == ""
-    assert verdict(rendered(text, "web-1", "web-2"), tmp_path) == ""
 
 
 def servers(text: str, *members: str) -> list[str]:

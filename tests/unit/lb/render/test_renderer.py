@@ -1,5 +1,3 @@
-import subprocess
-
 import pytest
 
 from gossip.errors import ConfigError
@@ -225,29 +223,6 @@ def test_no_expression_can_print_a_haproxy_metacharacter(bad):
 
 def test_safe_filter_lets_a_template_print_arbitrary_text():
     assert b"\nlog stdout format raw\n" in render(HEAD + "{{ 'log stdout format raw'|safe }}\n")
-
-
-@pytest.mark.haproxy
-@pytest.mark.parametrize("plan", [PLAN, PLAN.emptied()], ids=["with servers", "starter file"])
-@pytest.mark.parametrize(
-    "settings", [{}, {"stats_bind": None, "retry_non_idempotent": True, "balance": "random"}], ids=str
-)
-def test_haproxy_accepts_the_file(tmp_path, plan, settings):
-    state = tmp_path / "server-state"
-    state.write_text("1\n")
-    path = tmp_path / "haproxy.cfg"
-    path.write_bytes(
-        render(
-            plan=plan,
-            frontends=(Frontend("http", ("127.0.0.1:8080", "[::1]:8080"), "web"),),
-            admin_socket="/tmp/only-checked.sock",
-            state_file=str(state),
-            **settings,
-        )
-    )
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    assert "WARNING" not in done.stderr
 
 
 def test_log_goes_to_standard_output_by_default():

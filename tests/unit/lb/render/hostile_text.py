@@ -1,0 +1,53 @@
+"""Text that tries to change the meaning of haproxy.cfg."""
+
+from hypothesis import strategies as st
+
+NAMES = [
+    "x 127.0.0.1:1\nlisten evil\n bind *:6666\n stats admin if TRUE\n",
+    "x 127.0.0.1:1 ssl verify none #",
+    '"${SECRET}"',
+    '"$SECRET"',
+    "${SECRET}",
+    "$HOME",
+    "x;shutdown frontend http",
+    "x; set server web/y state maint",
+    "x\nshutdown frontend http",
+    "x\r\nlisten evil",
+    "x\x00y",
+    "x\x1b[31mred",
+    "x\x7f",
+    "x\tbackup",
+    "x # comment",
+    "#x",
+    "x\\",
+    "x\\\n",
+    "x\\ y",
+    "'x'",
+    "`id`",
+    "$(id)",
+    "%[env(SECRET)]",
+    "{{ 7 * 7 }}",
+    "{% raw %}",
+    "{# x #}",
+    "x/y",
+    "../../etc/passwd",
+    "-x",
+    ".x",
+    "x" * 300,
+    "x" * 3000,
+    "é" * 150,
+    "\udcff\udcfe",
+    "\u2028listen evil",
+    "\u0085listen evil",
+    "\u202egnirts",
+    " ",
+    "\n",
+    "server",
+    "default_backend",
+    "web 1",
+    "web\t1",
+    "web-1",
+]
+"""Member names."""
+
+ROUTE_TEXT = st.text(st.one_of(st.characters(), st.sampled_from("aZ0.-_/*%{}#'\" \n$\\")), max_size=20)
