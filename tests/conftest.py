@@ -6,10 +6,9 @@ import gc
 import os
 import signal
 import tempfile
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from math import ceil
+from math import ceil, inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -143,7 +142,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.system)
         if item.get_closest_marker("soak") and not wants_soak:
             item.add_marker(pytest.mark.skip(reason="long: run by `make soak`"))
-    _order_files(items)
+    _put_longest_first(items)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
@@ -157,27 +156,20 @@ def _needs(item: pytest.Item) -> set[str]:
     return named | {need for need in ("serf", "haproxy", "docker") if item.get_closest_marker(need)}
 
 
-def _order_files(items: list[pytest.Item]) -> None:
-    """Order the files so that the cores stay busy, and no worker is left with a slow file at the end.
+def _put_longest_first(items: list[pytest.Item]) -> None:
+    """Run the slowest files first, so that no worker process is left with a slow file at the end.
 
-    Files with a long timeout come first. Unit tests come last, because they never leave a core idle by
-    waiting. Each kind starts with the file that has the most tests. With `--no-loadscope-reorder`, the
-    workers take the files in this order.
+    Files are ranked by their longest timeout, then by whether they use HAProxy or Serf, then by their number
+    of tests. With `--no-loadscope-reorder`, the workers take the files in this order.
     """
-    timeouts: dict[Path, float] = {}
-    test_counts: Counter[Path] = Counter()
+    weights: dict[Path, tuple[float, bool, int]] = {}
     for item in items:
-        if item.get_closest_marker("skip"):
-            continue
-        test_counts[item.path] += 1
-        if limit := item.get_closest_marker("early") or item.get_closest_marker("timeout"):
-            timeouts[item.path] = max(timeouts.get(item.path, 0), limit.args[0])
-
-    def rank(item: pytest.Item) -> tuple[float, bool, int, Path]:
-        is_unit_test = item.nodeid.startswith("tests/unit/")
-        return -timeouts.get(item.path, 0), is_unit_test, -test_counts[item.path], item.path
-
-    items.sort(key=rank)
+        if not item.get_closest_marker("skip"):
+            limit = item.get_closest_marker("early") or item.get_closest_marker("timeout")
+            waits = any(map(item.get_closest_marker, ("serf", "haproxy")))
+            longest, did_wait, count = weights.get(item.path, (-inf, False, 0))
+            weights[item.path] = max(longest, limit.args[0] if limit else 0), did_wait or waits, count + 1
+    items.sort(key=lambda item: weights.get(item.path, (0, False, 0)), reverse=True)
 
 
 @pytest.fixture
