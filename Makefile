@@ -45,22 +45,15 @@ check: $(VENV)/ready  ## style, types and layers
 	$(BIN)/python tests/tools/check_sizes.py
 
 run-unit-tests: $(VENV)/ready
-	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 -m 'not (system or soak or haproxy or serf)' tests/unit
-
-# These have no test of this level, and take seconds to import.
-ONLY_SYSTEM := tests/e2e/containers tests/e2e/dashboard tests/e2e/https tests/e2e/lb tests/fuzz tests/project/deploy/test_manifests.py
+	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 --level unit,simulation
 
 # Each xdist worker collects every test of its run, which takes longer than running a typical unit test.
-# So the unit tests run in one process without xdist, except for the slow simulations.
-SIMULATIONS := tests/unit/sim tests/unit/lb/sim
-SHORT_TESTS := $(filter-out tests/unit/lb $(SIMULATIONS),$(wildcard tests/unit/* tests/unit/lb/*))
-TEST_OPTIONS := --isolate -m 'not (system or soak)'
-
+# So the unit tests run in one process without xdist. tests/support/levels.py decides the level of each test.
 run-short-tests: $(VENV)/compiled peers
-	$(PYTEST) $(TEST_OPTIONS) tests/unit $(SIMULATIONS:%=--ignore %)
+	$(PYTEST) --isolate --level unit
 
 run-tests: $(VENV)/compiled peers
-	$(PYTEST) $(TEST_OPTIONS) $(BY_FILE) -n auto $(ONLY_SYSTEM:%=--ignore %) $(SHORT_TESTS:%=--ignore %)
+	$(PYTEST) --isolate $(BY_FILE) -n auto --level simulation,integration
 
 # Without this step, each worker would compile the same modules, which takes longer than importing them.
 $(VENV)/compiled: $(VENV)/ready
@@ -71,15 +64,15 @@ coverage: $(VENV)/ready peers  ## check that the unit tests of each deciding mod
 	$(BIN)/python tests/tools/own_coverage.py
 
 run-system-tests: $(VENV)/compiled system-peers
-	$(PYTEST) $(BY_FILE) -n 4 -m 'system and not soak' --ignore tests/e2e
+	$(PYTEST) $(BY_FILE) -n 4 --level system --ignore tests/e2e
 
 REFERENCE_SITE := tests/e2e/containers/test_reference_site.py
 
 # These tests count the requests that a site loses while it changes, so nothing else runs beside them.
 # The reference site runs alone, because keepalived moves the address away from a host that is starved of CPU.
 run-site-tests: $(VENV)/ready system-peers
-	$(PYTEST) -m 'system and not soak' $(REFERENCE_SITE)
-	$(PYTEST) $(BY_FILE) -n 3 --durations 10 -m 'system and not soak' tests/e2e --ignore $(REFERENCE_SITE)
+	$(PYTEST) --level system $(REFERENCE_SITE)
+	$(PYTEST) $(BY_FILE) -n 3 --durations 10 --level system tests/e2e --ignore $(REFERENCE_SITE)
 
 build-images: system-peers
 	$(PYTHON) -m tests.e2e.containers.build
@@ -89,7 +82,7 @@ HAPROXY_TESTS ?= $(addprefix tests/integration/lb/,haproxy view test_site.py syn
 
 haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the load balancer's tests with newer HAProxy (HAPROXY="3.0 3.4")
 	for version in $(HAPROXY); do \
-	  PATH="$$PWD/.haproxy/$$version:$$PATH" $(PYTEST) $(BY_FILE) -n 3 --isolate -m 'haproxy and not (system or soak)' $(HAPROXY_TESTS) || exit 1; \
+	  PATH="$$PWD/.haproxy/$$version:$$PATH" $(PYTEST) $(BY_FILE) -n 3 --isolate --level integration -m haproxy $(HAPROXY_TESTS) || exit 1; \
 	done
 
 .haproxy/%/haproxy: tests/tools/other_haproxy.sh | system-peers

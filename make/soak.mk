@@ -22,7 +22,7 @@ build/released/dist: make/release.mk
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
 	$(MAKE) -C $(@D) package
 
-SOAK = $(PYTEST) -m soak --timeout 3600 --durations 20
+SOAK = $(PYTEST) --level soak --timeout 3600 --durations 20
 
 soak-containers: build/released/dist
 	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
@@ -45,7 +45,7 @@ soak-seeds:
 
 soak-haproxy:
 	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
-	PATH="$$PWD/.haproxy/3.4:$$PATH" $(SOAK) -m 'soak or system' tests/e2e/traffic/test_faults.py tests/e2e/lb/test_tcp_sessions.py
+	PATH="$$PWD/.haproxy/3.4:$$PATH" $(SOAK) --level soak,system tests/e2e/traffic/test_faults.py tests/e2e/lb/test_tcp_sessions.py
 
 fuzz: $(VENV)/ready  ## long: random bytes for every reader of bytes and files, FUZZ_SECONDS (60) for each
 	$(BIN)/pip install -q --require-hashes -r requirements/fuzz.lock

@@ -18,6 +18,7 @@ from hypothesis import HealthCheck, settings
 
 from tests.support import abilities, profile
 from tests.support.isolation import enter_private_network, keep_one_system_ca
+from tests.support.levels import UNIT_TESTS, Level, level_of, parse_levels, possible_levels
 from tests.support.virtual_time import clock_that_waits_for_threads
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ UNWIND_TIME = 20
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--level", type=parse_levels, help=f"run only these levels: {','.join(Level)}")
     parser.addoption("--isolate", action="store_true", help="give each worker its own namespaces")
     parser.addoption("--require-programs", action="store_true", help="fail a test whose program is missing")
 
@@ -133,22 +135,44 @@ def _private_runtime_directory() -> Iterator[None]:
         yield
 
 
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import a file that has no test of the chosen levels."""
+    chosen = config.getoption("--level")
+    is_test_file = collection_path.suffix == ".py" and collection_path.name.startswith("test_")
+    if chosen and is_test_file and chosen.isdisjoint(possible_levels(collection_path)):
+        return True
+    return None
+
+
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects the tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Put the tests that need Docker or old versions on the system level, and skip unselected soak tests."""
-    wants_soak = "soak" in (config.getoption("-m") or "")
+    """Keep the tests of the chosen levels. Soak tests run only if ``--level`` or ``-m`` names them."""
+    chosen = config.getoption("--level") or frozenset(Level)
+    wants_soak = config.getoption("--level") or "soak" in (config.getoption("-m") or "")
+    selected, others = [], []
     for item in items:
-        if _needs(item) & {"docker", "history"}:
-            item.add_marker(pytest.mark.system)
-        if item.get_closest_marker("soak") and not wants_soak:
+        level = _level(item)
+        if level is Level.SYSTEM:
+            item.add_marker(pytest.mark.system)  # for `-m`, if the level follows from the test's needs
+        if level is Level.SOAK and not wants_soak:
             item.add_marker(pytest.mark.skip(reason="long: run by `make soak`"))
+        (selected if level in chosen else others).append(item)
+    config.hook.pytest_deselected(items=others)
+    items[:] = selected
     _put_longest_first(items)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test whose needs the machine does not meet."""
-    for need in sorted(_needs(item)):
+    needs = _needs(item)
+    if needs & {"haproxy", "serf"} and item.path.is_relative_to(UNIT_TESTS):
+        pytest.fail("a unit test cannot use HAProxy or Serf: move it to tests/integration", pytrace=False)
+    for need in sorted(needs):
         abilities.require(need, item.config)
+
+
+def _level(item: pytest.Item) -> Level:
+    return level_of(item.path, {marker.name for marker in item.iter_markers()} | _needs(item))
 
 
 def _needs(item: pytest.Item) -> set[str]:

@@ -7,8 +7,9 @@ import pytest
 from tests.fuzz import agent, balancer, core  # noqa: F401 - they fill the table of targets
 from tests.fuzz.target import TARGETS
 
+pytestmark = pytest.mark.system
 
-@pytest.mark.system
+
 @pytest.mark.parametrize("name", TARGETS)
 def test_seeds_raise_only_the_declared_errors(name: str) -> None:
     target = TARGETS[name]

@@ -20,6 +20,7 @@ from tests.support.certificates import ROOT_CA, issue
 from tests.support.waiting import NotReadyError, Retry, eventually
 
 pytestmark = [
+    pytest.mark.system,
     pytest.mark.needs("netns", "haproxy", "curl", "pebble", "pebble-challtestsrv"),
     pytest.mark.timeout(300),
 ]
@@ -115,7 +116,6 @@ def start_application(new_host, balancer: Balancer, service: str = "web") -> Non
     web.start("agent", f"gossip agent {agent} --service {service}=8000")
 
 
-@pytest.mark.system
 def test_manuals_settings_serve_trusted_https_and_a_restart_orders_nothing(new_host) -> None:
     balancer = new_balancer(new_host, bad_nonces=30)
     authority, directory = balancer.authority, balancer.host.directory
@@ -140,7 +140,6 @@ def test_manuals_settings_serve_trusted_https_and_a_restart_orders_nothing(new_h
     assert balancer.host.log("gossip-lb").count("ordering a certificate") == 3
 
 
-@pytest.mark.system
 @pytest.mark.needs("caddy")
 def test_caddy_issues_a_certificate(new_host) -> None:
     host = new_host("lb-1")
@@ -149,7 +148,6 @@ def test_caddy_issues_a_certificate(new_host) -> None:
     assert "cannot order" not in host.log("gossip-lb")
 
 
-@pytest.mark.system
 def test_required_binding_is_named_and_then_used_and_its_key_stays_secret(new_host) -> None:
     balancer = new_balancer(new_host, bindings={"kid-1": EAB_KEY})
     host, settings = balancer.host, balancer.host.directory / "lb.toml"
@@ -201,7 +199,7 @@ def start_cluster(new_host, names, count: int) -> list[Balancer]:
 @pytest.mark.parametrize(
     ("names", "count", "is_spread"),
     [
-        pytest.param([SHOP], 2, False, marks=pytest.mark.system, id="two"),
+        pytest.param([SHOP], 2, False, id="two"),
         pytest.param(FIVE_NAMES, 3, False, marks=pytest.mark.soak, id="three-validated-at-one"),
         pytest.param(FIVE_NAMES, 3, True, marks=pytest.mark.soak, id="three-validated-at-any"),
         pytest.param([SHOP], 6, False, marks=pytest.mark.soak, id="six"),
@@ -218,7 +216,6 @@ def test_every_balancer_succeeds_at_once_while_another_is_dead(new_host, names, 
     assert authority.issued == count * len(names)
 
 
-@pytest.mark.system
 def test_wrong_dns_record_is_reported_and_blocks_no_other_name(new_host) -> None:
     balancer = new_balancer(new_host, [SHOP, API])
     balancer.authority.resolve(API, balancer.authority.host.address)
@@ -237,7 +234,7 @@ def test_wrong_dns_record_is_reported_and_blocks_no_other_name(new_host) -> None
 @pytest.mark.parametrize(
     "step",
     [
-        pytest.param("/finalize-order/", marks=pytest.mark.system),
+        "/finalize-order/",
         *(
             pytest.param(step, marks=pytest.mark.soak)
             for step in ("/dir", "/sign-me-up", "/order-plz", "/authZ/", "/chalZ/", "/my-order/", "/certZ/")
@@ -261,7 +258,6 @@ def test_order_that_is_killed_yields_one_certificate(new_host, step) -> None:
     assert authority.issued == 1
 
 
-@pytest.mark.system
 def test_own_certificates_and_the_thumbprint_rule_work_alongside(new_host) -> None:
     balancer, thumbprint = new_balancer(new_host), "t" * 43
     own = balancer.host.directory / "own"
