@@ -6,8 +6,8 @@ standard error, and then without the prefix to its ``log`` target. So the levels
 
 - warning: a failed health check, and HAProxy's alerts. One failed server can cause an alert, so an alert is
   not an error.
-- debug: the second copy of an event, reloads, changes of administrative state, and a server's first UP.
-  gossip-lb logs the drains and reloads in its own words.
+- debug: the second copy of an event, reloads, stops, changes of administrative state, and a server's first
+  UP. gossip-lb logs the drains, reloads and stops in its own words.
 - info: everything else, including the recovery of a server whose health check had failed.
 """
 
@@ -21,6 +21,9 @@ DUPLICATE_WINDOW = 16
 """Prefixed lines that may still get a second copy. HAProxy's threads can interleave their lines."""
 _PREFIX = re.compile(r"\[(?P<level>[A-Z]+)\] +(?:\S+ )?\(\d+\) : (?:CLI : )?")
 _RELOAD = re.compile(r"Proxy .* stopped|Former worker .* exited with code 0")
+_STOP_BEGINS, _STOP_ENDS = "Exiting Master process", "All workers exited"
+_STOP_STEP = re.compile(r"\w+ worker .* exited with code (0|143)\b|socketpair: Cannot transfer the fd")
+"""The normal end of a worker, and gossip-lb's poll that arrives after it."""
 _SERVER = re.compile(r"(?:Backup )?Server (?P<name>\S+) (?P<event>.*)")
 _SET_DOWN = "is DOWN, changed from CLI"
 _ADMINISTRATIVE = re.compile(
@@ -37,6 +40,7 @@ class LogLevels:
     def __init__(self) -> None:
         self._prefixed: deque[str] = deque(maxlen=DUPLICATE_WINDOW)
         self._failed: dict[str, None] = {}  # servers whose last check failed, oldest first
+        self._is_stopping = False
         self._was_set_down = False  # the latest server to leave rotation got ``set server … health down``
 
     def level_of(self, line: str) -> int:
@@ -49,6 +53,8 @@ class LogLevels:
         elif unquoted in self._prefixed:
             self._prefixed.remove(unquoted)
             return logging.DEBUG
+        if self._is_part_of_stop(text):
+            return logging.DEBUG
         if server := _SERVER.match(text):
             return self._server_level(server["name"], server["event"])
         if self._was_set_down and _NO_SERVER.match(text):  # the first server awaits its first health check
@@ -57,6 +63,16 @@ class LogLevels:
         if line.startswith("[ALERT]"):
             return logging.WARNING
         return logging.DEBUG if line.startswith("[NOTICE]") or _RELOAD.match(text) else logging.INFO
+
+    def _is_part_of_stop(self, text: str) -> bool:
+        """Return whether `text` reports a normal step of a stop that the master was asked for."""
+        if text.startswith(_STOP_BEGINS):
+            self._is_stopping = True
+            return True
+        if self._is_stopping and text.startswith(_STOP_ENDS):
+            self._is_stopping = False
+            return True
+        return self._is_stopping and _STOP_STEP.match(text) is not None
 
     def _server_level(self, name: str, event: str) -> int:
         if not event.startswith("is UP"):  # another thread's health check can pass between two lines

@@ -64,3 +64,13 @@ def test_container_log_keeps_failures_notices_and_requests_as_they_are():
         output += [first, text.replace("'", "").encode() + b"\n"]
         expected += [first] if level > DEBUG else []
     assert list(shown_lines(output)) == expected
+
+
+def test_worker_that_ends_is_an_alert_unless_the_master_was_asked_to_stop_it():
+    stop = "[WARNING]  (7) : Exiting Master process..."
+    ended = "[ALERT]    (7) : Current worker (8) exited with code 143 (Terminated)"
+    crashed = "[ALERT]    (7) : Former worker (9) exited with code 139 (Segmentation fault)"
+    done = "[WARNING]  (7) : All workers exited. Exiting... (0)"
+    levels = LogLevels()
+    found = [levels.level_of(line) for line in (stop, stop, crashed, ended, done, ended, done)]
+    assert found == [DEBUG, DEBUG, WARNING, DEBUG, DEBUG, WARNING, INFO]
