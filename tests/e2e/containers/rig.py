@@ -105,7 +105,7 @@ class DockerHost:
             mount --bind {rig.folder}/resolv.conf /etc/resolv.conf
             mount --make-rshared /
             hostname {self.name}"""
-        self._namespaces = Namespaces(setup, rig.switch.enter("mount"))
+        self._namespaces = self._create_namespaces(setup)
         card = f"name eth0 address 02:00:00:00:00:{self._number:02x} netns {self._namespaces.pid}"
         rig.ip(f"link add {self.name} up master switch type veth peer {card}")
         self.sh(f"""
@@ -114,6 +114,9 @@ class DockerHost:
             ip route add default via {rig.gateway}""")
         self._write_settings(live_restore=False)
         self.start_docker()
+
+    def _create_namespaces(self, setup: str) -> Namespaces:
+        return Namespaces(setup, self._rig.switch.enter("mount"))
 
     def power_off(self) -> None:
         """Cut the power. The cable is removed first, so that no peer sees a connection close."""
@@ -187,12 +190,14 @@ class _NameServer(BaseRequestHandler):
 class Rig:
     """The switch and its hosts."""
 
-    def __init__(self, folder: Path, subnet: IPv4Network, numbers: Iterable[int]) -> None:
+    def __init__(
+        self, folder: Path, subnet: IPv4Network, numbers: Iterable[int], kind: type[DockerHost]
+    ) -> None:
         self.folder, self.subnet = folder, subnet
         self.gateway = str(subnet[SWITCH_NUMBER])
         (folder / "resolv.conf").write_text(f"nameserver {self.gateway}\n")
         (folder / "disks").mkdir()
-        self.hosts = [DockerHost(self, number) for number in numbers]
+        self.hosts = [kind(self, number) for number in numbers]
         self.switch = Namespaces(f"""
             mount -t tmpfs tmpfs {folder}/disks
             ip link add switch up address 02:00:00:00:00:{SWITCH_NUMBER:02x} type bridge
@@ -244,11 +249,13 @@ def _remove_cgroups(host: DockerHost) -> None:
 
 
 @contextmanager
-def docker_hosts(*numbers: int, subnet: IPv4Network = MANUAL_SUBNET) -> Iterator[Rig]:
+def docker_hosts(
+    *numbers: int, subnet: IPv4Network = MANUAL_SUBNET, kind: type[DockerHost] = DockerHost
+) -> Iterator[Rig]:
     """Boot one host for each number, which is the last part of its address."""
     with ExitStack() as stack:
         folder = stack.enter_context(TemporaryDirectory(prefix="rig-"))  # short enough for sockets
-        rig = Rig(Path(folder), subnet, numbers)
+        rig = Rig(Path(folder), subnet, numbers, kind)
         stack.callback(rig.switch.end)
         with rig.on_switch():
             names = stack.enter_context(UDPServer((rig.gateway, 53), _NameServer))

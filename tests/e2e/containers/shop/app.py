@@ -14,11 +14,14 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 FAULT = os.environ.get("FAULT", "")
 WARM_AT = time.monotonic() + (25 if FAULT == "warm-up" else 0)
 POST_TIME = 0.3
+SLOW_TIME = 20
 
 
 def status_of(path: str) -> int:
     if FAULT == "failing-check" or time.monotonic() < WARM_AT:
         return 503
+    if FAULT == "status-500":
+        return 500
     return 500 if FAULT == "errors" and path != "/healthz" else 200
 
 
@@ -33,6 +36,8 @@ class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def do_GET(self) -> None:
+        if self.path == "/slow":
+            time.sleep(SLOW_TIME)
         body = json.dumps({"host": socket.gethostname()}).encode()
         self.send_response_only(status_of(self.path))
         self.send_header("Content-Length", str(len(body)))
