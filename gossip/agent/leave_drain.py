@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from itertools import chain, count
 from typing import TYPE_CHECKING
 
 import trio
@@ -29,10 +28,12 @@ from gossip.drain.protocol import (
     DRAIN,
     DRAINED,
     NOT_MINE,
+    QUERY_TIMEOUT,
     ROLE,
     SCRIPT_TIME,
     TAG,
     is_script_balancer,
+    query_times,
 )
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import MemberFailed, MemberLeft, QueryAnswered
@@ -41,19 +42,13 @@ from gossip.serf.queries import QueryRequest
 from gossip.settings.duration import Seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Sequence
 
     from gossip.agent.node.driver import Driver
     from gossip.agent.queries import QueryRouter
     from gossip.serf.effects import Effect, QueryAcked, QueryFinished
     from gossip.serf.members import SerfMember
 
-TRIES = (0.0, 0.5, 1.0, 2.0, 4.0)
-"""When the first queries are sent, in seconds from the start of the leave."""
-QUERY_INTERVAL = 2.0
-"""Seconds between the later queries."""
-QUERY_TIMEOUT = 5.5
-"""Seconds in which a load balancer must respond. A backend's last server waits no longer for a successor."""
 RESTART_TIME = 5.0
 """Seconds for which a load balancer that has left is assumed to be restarting, with HAProxy still serving."""
 TIMEOUT_REMEDY = (
@@ -62,11 +57,6 @@ TIMEOUT_REMEDY = (
 )
 
 log = logging.getLogger("gossip.agent")
-
-
-def query_times() -> Iterator[float]:
-    """Return when the queries are sent, in seconds from the start of the leave. There is no last one."""
-    return chain(TRIES, count(TRIES[-1] + QUERY_INTERVAL, QUERY_INTERVAL))
 
 
 class LeaveDrain:

@@ -20,9 +20,9 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 
 from gossip.backoff import Backoff
-from gossip.cli.process import SIGNALLED
 from gossip.errors import os_reason
 from gossip.original_environment import current_environment
+from gossip.run.signals import exit_code_of
 
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""
@@ -99,7 +99,7 @@ class ChildCommand:
             while (found := os.waitpid(-1, os.WNOHANG))[0]:
                 if self._process is not None and found[0] == self._process.pid:
                     code = self._process.returncode = os.waitstatus_to_exitcode(found[1])
-                    self._exit_code = code if code >= 0 else SIGNALLED - code
+                    self._exit_code = exit_code_of(code)
         return self._exit_code
 
 

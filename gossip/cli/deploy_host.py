@@ -7,15 +7,13 @@ import os
 import random
 import signal
 import time
-from collections.abc import Collection, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import TypeVar
 
 from gossip.cli import service_probe
 from gossip.cli.child_command import ChildCommand, is_output_closed
-from gossip.cli.output import report_progress
-from gossip.cli.process import SIGNALLED
 from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.deploy.outcome import NOT_CONFIRMED
 from gossip.drain.holds import owner_event
@@ -24,6 +22,7 @@ from gossip.errors import GossipError
 from gossip.escape import one_line
 from gossip.ipc.client import Client, CommandRefusedError
 from gossip.ipc.query_bodies import SendQuery
+from gossip.run.signals import SIGNALLED
 from gossip.wire.address import unpack_address
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -43,16 +42,22 @@ def run_blocking(procedure: Coroutine[None, None, T]) -> T:
 
 
 class RealHost:
-    """The host of the command with the ID `hold_id`.
+    """The host of the command with the ID `hold_id`. It passes its progress lines to `report`.
 
     If `service_pid` is given, waiting ends when that process exits. systemd sets it for ``ExecStartPost``.
     """
 
     def __init__(
-        self, agent: tuple[str, str], hold_id: str, command: ChildCommand | None, service_pid: int = 0
+        self,
+        agent: tuple[str, str],
+        hold_id: str,
+        report: Callable[[str], None],
+        command: ChildCommand | None,
+        service_pid: int = 0,
     ) -> None:
         self._agent = agent
         self._hold_id = hold_id
+        self._report = report
         self._command = command
         self._service_pid = service_pid
         self._began = time.monotonic()
@@ -90,8 +95,8 @@ class RealHost:
         return random.Random().random()
 
     def log(self, text: str) -> None:
-        """Write a line to standard error, with the time of day and the seconds since the start."""
-        report_progress(f"{time.strftime('%H:%M:%S')} {self.now() - self._began:5.1f}s  {one_line(text)}")
+        """Report a line, with the time of day and the seconds since the start."""
+        self._report(f"{time.strftime('%H:%M:%S')} {self.now() - self._began:5.1f}s  {one_line(text)}")
 
     async def sleep(self, seconds: float) -> None:
         """Wait, unless the service that this command waits for has exited."""

@@ -67,8 +67,9 @@ def rows_of(members: Iterable[SerfMember]) -> list[Member]:
 
 def explanation_of(name: str, recording: Recording) -> Explanation:
     """Return the failure history of the member `name` in the recording."""
-    from gossip.agent.diagnosis.explain import WallClock, explain_case
+    from gossip.agent.diagnosis.explain import explain_case
     from gossip.agent.diagnosis.member_history import MemberHistory
+    from gossip.wall_clock import WallClock
 
     table, history = recording.first_table(), MemberHistory()
     for step in recording.steps():

@@ -6,7 +6,6 @@ from typing import ParamSpec, TypeVar
 
 import click
 
-from gossip.cli.waiting_agent import waiting_reason
 from gossip.errors import CommandFailedError, ConfigError, GossipError
 from gossip.escape import one_line
 from gossip.ipc.address import ADDRESS_VARIABLES, AUTH_VARIABLES, DEFAULT_ADDRESS
@@ -84,6 +83,8 @@ def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = ""
     except ConfigError:
         raise
     except AgentUnreachableError as error:
+        from gossip.cli.waiting_agent import waiting_reason  # rarely needed
+
         reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {ADVICE}"
         raise CommandFailedError(f"{prefix}: {reason}") from None
     except GossipError as error:

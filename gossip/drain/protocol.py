@@ -13,7 +13,8 @@ the names of the services, or `ALL`.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import chain, count
 
 from gossip.serf import tags as serf_tags
 from gossip.serf.tags import SERVICE
@@ -26,6 +27,12 @@ VERSION = str(RELEASE_VERSION)
 ROLE, BALANCER = serf_tags.ROLE, serf_tags.BALANCER_ROLE
 SCRIPT_TIME = 3.0
 """Seconds that a load balancer with Serf event handlers needs to follow a change."""
+TRIES = (0.0, 0.5, 1.0, 2.0, 4.0)
+"""When the first `DRAIN` queries of a leave are sent, in seconds from the start of the leave."""
+QUERY_INTERVAL = 2.0
+"""Seconds between the later queries."""
+QUERY_TIMEOUT = 5.5
+"""Seconds in which a load balancer must respond. A backend's last server waits no longer for a successor."""
 
 DRAIN = "lb-drain"
 """Answered as soon as the servers have no request left, or just before the query times out."""
@@ -92,3 +99,8 @@ def names_of(payload: bytes) -> frozenset[str] | None:
     """Return the services that a `DRAIN` or `USE` query is about, or None for all services."""
     names = frozenset(payload.decode("utf-8", "replace").split())
     return None if not names or ALL in names else names
+
+
+def query_times() -> Iterator[float]:
+    """Return when the `DRAIN` queries are sent, in seconds into the leave. There is no last one."""
+    return chain(TRIES, count(TRIES[-1] + QUERY_INTERVAL, QUERY_INTERVAL))

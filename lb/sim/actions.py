@@ -12,7 +12,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING
 
 from gossip.agent.config.settings import LEAVE_TIMEOUT
-from gossip.agent.leave_drain import QUERY_TIMEOUT, query_times
+from gossip.drain.protocol import QUERY_TIMEOUT, query_times
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import NO_HOST

@@ -5,10 +5,10 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
 
-from gossip.agent.diagnosis.explain import MILLISECONDS, WallClock, duration
 from gossip.drain.health_query import HealthLine, Severity, percent
 from gossip.phrases import counted, duration_text
 from gossip.serf.node import SerfNode
+from gossip.wall_clock import MILLISECONDS, WallClock, duration
 from lb.policy.decision import Note, Topic
 from lb.policy.error_rate import ErrorRates
 from lb.policy.explain import phrases

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
-from gossip.agent.diagnosis.explain import duration
 from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, failed_deploys
 from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.agent.listening import listening
@@ -29,6 +28,7 @@ from gossip.serf.seeds import SeedKind
 from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
+from gossip.wall_clock import duration
 
 if TYPE_CHECKING:
     from gossip.agent.diagnosis.network_check import NetworkCheck

@@ -7,10 +7,11 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from gossip.agent.diagnosis.explain import WallClock, explain_member
+from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
 from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.ipc.overview_bodies import as_json_object
+from gossip.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent

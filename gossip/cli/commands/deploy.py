@@ -226,7 +226,7 @@ def _run(
             raise ConfigError(f"the outer deploy covers only {outer[0].services}: give it all the services")
         return _run_nested(command)
     child = ChildCommand(command, options.id, keeps_stdout_clean=wants_json) if command else None
-    host = RealHost(agent, options.id, child, service_pid)
+    host = RealHost(agent, options.id, report_progress, child, service_pid)
     try:
         host.handle_signals()
         outcome = run_blocking(procedure(host, options))

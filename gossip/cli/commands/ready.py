@@ -9,6 +9,7 @@ import click
 from gossip.cli.commands.deploy import ID_BYTES, duration_option, path_option, target_options
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
+from gossip.cli.output import report_progress
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options
 from gossip.cli.waiting_agent import waiting_reason
@@ -64,7 +65,7 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     parse_agent_address(rpc_addr)  # a malformed address is an invalid flag, not a reason to wait
     services = tuple(map(parse_target, flags.pop("service")))
     options = Options(id=os.urandom(ID_BYTES).hex(), services=services, up_timeout=wait, **flags)
-    host = RealHost((rpc_addr, rpc_auth), options.id, None)
+    host = RealHost((rpc_addr, rpc_auth), options.id, report_progress, None)
     try:
         if remember:
             message = run_blocking(_ready_once(host, options, rpc_addr))

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Lock
 
-from gossip.agent.leave_drain import QUERY_TIMEOUT
+from gossip.drain.protocol import QUERY_TIMEOUT
 from lb.queries.open_queries import MARGIN
 from tests.e2e.availability.clients import LINES_PORT, RPC_PORT
 from tests.e2e.availability.oracle import Record, Span

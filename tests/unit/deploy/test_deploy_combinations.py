@@ -149,7 +149,7 @@ def test_requests_get_the_whole_drain_timeout_after_the_host_has_let_others_go_f
 def signal_handlers():
     """Handle signals as the command does. The test run may have been started with some of them ignored."""
     before = {number: signal.signal(number, signal.SIG_DFL) for number in SIGNALS}
-    RealHost(("", ""), "x", None).handle_signals()
+    RealHost(("", ""), "x", print, None).handle_signals()
     yield
     for number, handler in before.items():
         signal.signal(number, handler)
