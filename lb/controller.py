@@ -17,8 +17,8 @@ from typing import TypeVar
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.phrases import listed
 from gossip.serf.effects import Effect
+from gossip.text.phrases import listed
 from lb.balancer import DrainingBalancer
 from lb.decision_log import DecisionLog
 from lb.policy.decision import Change, PlanStep, PolicyPhase

@@ -8,8 +8,8 @@ what the operator can do. A rejected or renamed member is logged only once.
 import logging
 from collections.abc import Hashable, Mapping, Sequence
 
-from gossip.phrases import listed
 from gossip.settings.duration import Seconds
+from gossip.text.phrases import listed
 from lb.policy.decision import ChangeDetails, PlanStep, PolicyPhase, PolicyState, Reason
 from lb.policy.health import Health
 from lb.policy.plan import MappedName, Rejection, RejectionKind, Server

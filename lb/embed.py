@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.dry_start import listeners_of
-from gossip.agent.listening import listening
-from gossip.agent.log.exceptions import unwrap_group
-from gossip.agent.log.handlers import fields_in_messages
-from gossip.backoff import Backoff
 from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import ConfigError, LocalProtocolError
+from gossip.serving.listening import listening
+from gossip.serving.log.exceptions import unwrap_group
+from gossip.serving.log.handlers import fields_in_messages
 from gossip.settings.duration import Seconds
+from gossip.system.backoff import Backoff
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
 from lb.policy.error_rate import ErrorRates

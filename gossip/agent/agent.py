@@ -22,12 +22,8 @@ from gossip.agent.diagnosis.member_history import MemberHistory
 from gossip.agent.events import Events, Flag
 from gossip.agent.keys import Keys
 from gossip.agent.leave_drain import LeaveDrain
-from gossip.agent.listening import listening
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.log.handlers import LogRing
 from gossip.agent.node.driver import Observer
 from gossip.agent.queries import QueryRouter
-from gossip.agent.readiness import STOPPING, notify
 from gossip.agent.startup import AgentResources
 from gossip.agent.supervise import keep_running
 from gossip.agent.tags import FindTags, Tags
@@ -43,6 +39,10 @@ from gossip.public_values import (
 )
 from gossip.serf.effects import MemberJoined
 from gossip.serf.members import SerfMember
+from gossip.serving.listening import listening
+from gossip.serving.log.exceptions import BugReporter
+from gossip.serving.log.handlers import LogRing
+from gossip.serving.readiness import STOPPING, notify
 from gossip.settings.duration import Seconds
 from gossip.settings.merge import merge
 from gossip.settings.source import Source
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
     from gossip.agent.diagnosis.doctor import Doctor
     from gossip.agent.diagnosis.network_check import NetworkCheck
     from gossip.agent.event_handlers.scripts import EventScripts
-    from gossip.agent.http.exposition import Family
-    from gossip.agent.http.message import Routes
+    from gossip.serving.exposition import Family
+    from gossip.serving.http_message import Routes
 
 EXIT_LEFT, EXIT_FAILED, EXIT_USAGE = 0, 1, 2
 DOCUMENTED = (

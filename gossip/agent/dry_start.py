@@ -10,19 +10,19 @@ from pathlib import Path
 
 import trio
 
-from gossip.agent.config.endpoint import HTTP_PORT, Endpoint, parse_listener
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.ipc.listener import open_tcp_listener
 from gossip.agent.node.interfaces import (
     address_of_interface,
     check_interface,
     interface_addresses,
 )
-from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import open_transport
 from gossip.agent.startup import advertised_address
 from gossip.agent.tasks.startup_join import warn_about_addresses
 from gossip.errors import ConfigError, GossipError, StartError
+from gossip.serving.endpoint import HTTP_PORT, Endpoint, parse_listener
+from gossip.serving.listener import open_tcp_listener
+from gossip.serving.resolve import resolve
 from gossip.settings.locations import SETTINGS_DIR
 from gossip.settings.merge import Merged
 from gossip.wire.address import Address

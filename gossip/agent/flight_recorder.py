@@ -11,11 +11,11 @@ from typing import NamedTuple
 
 import trio
 
-from gossip.agent.http.message import BINARY, Request, Response, Routes, error_response
 from gossip.errors import os_reason
 from gossip.recording.recorder import Recorder, RecorderSnapshot, record
 from gossip.recording.recording import encode_recording, recording_name, write_recording
 from gossip.serf.node import SerfNode
+from gossip.serving.http_message import BINARY, Request, Response, Routes, error_response
 
 DUMP_PATH = "/v1/record/dump"
 

@@ -16,8 +16,8 @@ from gossip.agent.queries import QueryRouter
 from gossip.agent.state.key_file import MAX_KEY_FILE_BYTES, read_key_file, write_key_file, write_single_key
 from gossip.agent.state.saved_keyring import save_keyring
 from gossip.errors import GossipError, LocalProtocolError, os_reason
-from gossip.safe_read import read_text
 from gossip.serf.queries import IncomingQuery
+from gossip.system.safe_read import read_text
 from gossip.wire.keyring import Keyring
 from gossip.wire.query_codec import KeyResponse, decode_key_request, encode_key_response
 

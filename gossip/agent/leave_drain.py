@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.listening import listening
 from gossip.drain.protocol import (
     BALANCER,
     CUT,
@@ -39,6 +38,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.effects import MemberFailed, MemberLeft, QueryAnswered
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
+from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
 
 if TYPE_CHECKING:

@@ -28,14 +28,10 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import DEFAULT_FILE_NAME, load_config, validate_config
 from gossip.agent.config.systemd_unit import RPC_SOCKET
 from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
-from gossip.agent.ipc.listener import open_unix_listener
 from gossip.agent.ipc.server import IpcServer
-from gossip.agent.log.exceptions import unwrap_group
-from gossip.agent.log.handlers import LEVELS, LogRing, fields_in_messages, logging_to_stderr
 from gossip.agent.node.driver import Observer
 from gossip.agent.node.host_loop import HostLoop
 from gossip.agent.process_tuning import own_process
-from gossip.agent.readiness import check_ready_fd
 from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_machine_address
@@ -44,9 +40,13 @@ from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader, ac
 from gossip.agent.tasks.signals import receive_signals
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
-from gossip.escape import one_line
-from gossip.journald import format_fatal_error
+from gossip.serving.listener import open_unix_listener
+from gossip.serving.log.exceptions import unwrap_group
+from gossip.serving.log.handlers import LEVELS, LogRing, fields_in_messages, logging_to_stderr
+from gossip.serving.readiness import check_ready_fd
 from gossip.settings.locations import CONFIG_FILE, check_not_removed, default_file, named_file
+from gossip.system.journald import format_fatal_error
+from gossip.text.escape import one_line
 
 if TYPE_CHECKING:
     from gossip.ipc.reload_bodies import ReloadResult
@@ -340,7 +340,7 @@ async def _start_servers(agent: Agent, opened: AgentResources, nursery: trio.Nur
         with suppress(ConfigError, StartError):  # without the socket, the unit sends SIGHUP
             nursery.start_soon(IpcServer(agent, await open_unix_listener(Path(path))).run)
     if opened.control is not None:
-        from gossip.agent.http.server import HttpServer  # most agents have no control socket
+        from gossip.serving.http_server import HttpServer  # most agents have no control socket
 
         nursery.start_soon(HttpServer(opened.control, agent.routes).run)
     if agent.dashboard is not None:

@@ -13,15 +13,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.config.endpoint import HTTP_PORT, has_host, parse_listener, parse_seed
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
-from gossip.agent.ipc.listener import (
-    RpcListener,
-    open_rpc_listener,
-    open_tcp_listener,
-    open_unix_listener,
-)
 from gossip.agent.keys import configured_keys
 from gossip.agent.node.advertise import guess_address, is_ipv6, listens_on
 from gossip.agent.node.driver import Driver
@@ -33,7 +26,6 @@ from gossip.agent.node.interfaces import (
     default_interface,
     interface_addresses,
 )
-from gossip.agent.node.resolve import resolve
 from gossip.agent.node.transport import Transport, open_transport
 from gossip.agent.state.holds_file import holds_path, restore_tags
 from gossip.agent.state.saved_keyring import restore_keyring
@@ -42,6 +34,14 @@ from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
 from gossip.serf.tags import encode_tags
+from gossip.serving.endpoint import HTTP_PORT, has_host, parse_listener, parse_seed
+from gossip.serving.listener import (
+    RpcListener,
+    open_rpc_listener,
+    open_tcp_listener,
+    open_unix_listener,
+)
+from gossip.serving.resolve import resolve
 from gossip.swim.config import SwimConfig
 from gossip.swim.incarnation import first_incarnation
 from gossip.wire.address import Address, pack_address, pack_mapped_address

@@ -10,9 +10,9 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import BugReporter, unwrap_group
-from gossip.backoff import Backoff
 from gossip.errors import ConfigError, StartError
+from gossip.serving.log.exceptions import BugReporter, unwrap_group
+from gossip.system.backoff import Backoff
 
 FIRST_BACKOFF = 1.0
 """Seconds before a failed task is restarted. The delay doubles with each consecutive failure."""

@@ -5,7 +5,7 @@ import socket
 from http.client import HTTPConnection, HTTPException
 
 from gossip.errors import CommandFailedError
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 
 TIMEOUT = 90.0
 """Seconds to wait for a response. The agent itself gives up on a request after 60 s."""

@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
-from gossip.phrases import duration_text
+from gossip.text.phrases import duration_text
 
 PRECISE_FOR = 120
 """Seconds during which an age has tenths, because the steps of a suspicion follow each other closely."""

@@ -1,6 +1,6 @@
 """Formats values like Go's ``%#v``, which ``serf monitor`` uses for the fields of an event."""
 
-from gossip.escape import printable
+from gossip.text.escape import printable
 
 MAX_SMALL_INTEGER = 127
 """The largest msgpack fixint. Go decodes a fixint as a signed integer, and prints it in decimal."""

@@ -1,7 +1,7 @@
 """Formats holds and their ages for ``gossip top``, ``gossip doctor`` and ``gossip-lb status``."""
 
 from gossip.ipc.overview_bodies import HoldOverview
-from gossip.phrases import duration_text
+from gossip.text.phrases import duration_text
 
 
 def hold_texts(hold: HoldOverview, now: int) -> tuple[str, str]:

@@ -18,7 +18,7 @@ def main() -> int:
         if command := command_in(sys.argv[1:]):
             return run_command(command)
     if sys.argv[1:2] == ["ready"]:
-        from gossip.cli.repeated_ready import repeat_check
+        from gossip.deploy_host.repeated_ready import repeat_check
 
         if repeat_check():
             os._exit(0)  # the interpreter's shutdown would take longer than the check

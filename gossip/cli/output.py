@@ -11,7 +11,7 @@ from contextlib import suppress
 
 import click
 
-from gossip.escape import printable
+from gossip.text.escape import printable
 
 COLUMN_GAP = "  "
 _STATUS_STYLES = {"alive": "green", "leaving": "yellow", "left": "bright_black", "failed": "bold red"}

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from gossip.atomic_file import path_exists
+from gossip.system.atomic_file import path_exists
 
 
 class OutputFile(click.Path):

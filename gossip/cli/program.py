@@ -24,8 +24,8 @@ from gossip.errors import (
     is_transient,
     os_reason,
 )
-from gossip.escape import one_line
-from gossip.journald import format_fatal_error
+from gossip.system.journald import format_fatal_error
+from gossip.text.escape import one_line
 
 DONE, FAILED, INVALID_USAGE = 0, 1, 2
 OUTPUT_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF, errno.EPIPE)

@@ -13,7 +13,6 @@ import click
 
 from gossip.cli.simulator.report import describe
 from gossip.errors import ConfigError, RemoteProtocolError
-from gossip.escape import one_line, printable
 from gossip.ipc.bodies import Member
 from gossip.ipc.case_bodies import Explanation
 from gossip.recording.events import apply_events
@@ -21,6 +20,7 @@ from gossip.recording.framing import RecordingError, as_recording_error
 from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, RecordedCall
 from gossip.recording.recording import Recording, decode_recording, read_recording
 from gossip.serf.effects import MemberEvent
+from gossip.text.escape import one_line, printable
 from gossip.wire.codec import decode
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ def explanation_of(name: str, recording: Recording) -> Explanation:
     """Return the failure history of the member `name` in the recording."""
     from gossip.agent.diagnosis.explain import explain_case
     from gossip.agent.diagnosis.member_history import MemberHistory
-    from gossip.wall_clock import WallClock
+    from gossip.system.wall_clock import WallClock
 
     table, history = recording.first_table(), MemberHistory()
     for step in recording.steps():

@@ -5,9 +5,9 @@ import click
 from gossip.cli.output import show_json
 from gossip.cli.program import DONE
 from gossip.errors import ConfigError
-from gossip.escape import one_line
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.ipc.reload_bodies import ReloadResult
+from gossip.text.escape import one_line
 
 PENDING = 3
 REJECTED = {2: "The reload was rejected and nothing has changed, or a flag is invalid."}

@@ -7,11 +7,11 @@ from typing import ParamSpec, TypeVar
 import click
 
 from gossip.errors import CommandFailedError, ConfigError, GossipError
-from gossip.escape import one_line
 from gossip.ipc.address import ADDRESS_VARIABLES, AUTH_VARIABLES, DEFAULT_ADDRESS
 from gossip.ipc.client import AgentUnreachableError, Client
 from gossip.ipc.protocol import UNSUPPORTED_COMMAND
 from gossip.settings.lenient import bare
+from gossip.text.escape import one_line
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -83,7 +83,7 @@ def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = ""
     except ConfigError:
         raise
     except AgentUnreachableError as error:
-        from gossip.cli.waiting_agent import waiting_reason  # rarely needed
+        from gossip.agent.supervised.waiting import waiting_reason  # rarely needed
 
         reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {ADVICE}"
         raise CommandFailedError(f"{prefix}: {reason}") from None

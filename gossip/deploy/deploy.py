@@ -27,7 +27,7 @@ from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, labels
 from gossip.drain.protocol import HOLD_VERSION
 from gossip.drain.releases import deploy_state, rollback_advice, rollback_release
 from gossip.drain.targets import endpoints
-from gossip.phrases import shortened
+from gossip.text.phrases import shortened
 
 VIEW_INTERVAL = 0.5
 """Seconds between two reads of the agent's tags while the command runs."""

@@ -10,7 +10,7 @@ from gossip.deploy.outcome import Options
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.drain.holds import REJECTION_ID, Hold, Kind, Phase, holds_in
 from gossip.drain.targets import choose_targets
-from gossip.phrases import shortened
+from gossip.text.phrases import shortened
 
 
 async def drain_rejected(host: DeployHost, options: Options, reason: str) -> None:

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from gossip.drain import protocol
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.holds import Target
-from gossip.phrases import shortened
+from gossip.text.phrases import shortened
 
 NAME = "lb-hold"
 MAX_PAYLOAD = 640

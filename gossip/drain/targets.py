@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from gossip.drain.holds import ROLE_PREFIX, Target, advertised
 from gossip.drain.protocol import BALANCER
 from gossip.errors import ConfigError
-from gossip.host_port import parse_port
 from gossip.serf.tags import SERVICE, split_service_address
+from gossip.text.host_port import parse_port
 
 PORT_TAG = "port"
 Endpoint = tuple[str, int]

@@ -8,7 +8,7 @@ import socket
 from typing import NamedTuple
 
 from gossip.errors import ConfigError
-from gossip.host_port import host_port, is_host, parse_port, split_host_port
+from gossip.text.host_port import host_port, is_host, parse_port, split_host_port
 
 DEFAULT_PORT = 7373
 DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"

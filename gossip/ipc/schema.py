@@ -14,7 +14,6 @@ from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, dataclass_transform
 
-from gossip.host_port import MAX_PORT
 from gossip.ipc.fields import (
     MAX_UINT64,
     Fields,
@@ -29,6 +28,7 @@ from gossip.ipc.fields import (
     text_map,
     texts,
 )
+from gossip.text.host_port import MAX_PORT
 
 
 class IpcType(NamedTuple):

@@ -17,13 +17,13 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.atomic_file import replace_file
 from gossip.recording.events import Table, read_member
 from gossip.recording.framing import RecordingError, as_recording_error, unpack_rows
 from gossip.recording.inputs import RecordedCall, StepReader
 from gossip.recording.recorder import RecorderSnapshot
 from gossip.recording.state_codec import digest
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import replace_file
+from gossip.system.safe_read import read_bounded
 
 FORMAT = 2
 """The format version that is written. All earlier formats can still be read."""

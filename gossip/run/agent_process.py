@@ -3,11 +3,11 @@
 import fcntl
 import os
 
-from gossip.original_environment import LAUNCHER_VARIABLE
 from gossip.run.actions import StartAgent
 from gossip.run.application import send_signal
-from gossip.run.signals import signal
 from gossip.run.spawn import CANNOT_EXECUTE, STDERR, STDOUT, print_error
+from gossip.system.original_environment import LAUNCHER_VARIABLE
+from gossip.system.signals import signal
 
 REPORT_FD = 3
 MAX_REPORT_BYTES = 4096

@@ -5,7 +5,7 @@ import time
 
 from gossip.run.process_table import is_running, owner_of, read_processes
 from gossip.run.recipients import Recipients
-from gossip.run.signals import exit_code_of, signal
+from gossip.system.signals import exit_code_of, signal
 
 SHELL_EXIT_TIMEOUT = 1.0
 """Seconds to wait for a shell to die of SIGTERM. An interactive shell ignores that signal."""

@@ -2,9 +2,9 @@
 
 import sys
 
-from gossip.original_environment import original_environment
-from gossip.run.signals import signal, signal_number
 from gossip.run.spawn import INVALID_USAGE, STDERR, Command, print_error
+from gossip.system.original_environment import original_environment
+from gossip.system.signals import signal, signal_number
 
 PROGRAM = "gossip run"
 STOP_SIGNAL_VARIABLE = "GOSSIP_STOP_SIGNAL"

@@ -1,6 +1,6 @@
 """Finds out how much memory this process's container can still allocate."""
 
-from gossip.kernel_files import read_file
+from gossip.system.kernel_files import read_file
 
 UNLIMITED = float("inf")
 CGROUP_DIRECTORY = "/sys/fs/cgroup"

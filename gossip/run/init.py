@@ -7,8 +7,8 @@ parent's log go to standard output.
 import os
 import sys
 
-from gossip.original_environment import LAUNCHER_VARIABLE, original_environment
 from gossip.run.spawn import INVALID_USAGE, STDOUT, Command
+from gossip.system.original_environment import LAUNCHER_VARIABLE, original_environment
 
 PROGRAM = "init"
 DEFAULT_LAUNCHER = "/opt/gossip/bin/gossip"

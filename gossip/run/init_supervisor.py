@@ -5,8 +5,8 @@ stops the container if the application or the agent keeps failing.
 """
 
 from gossip.run.actions import Action, SignalAgent, StartApplication, log
-from gossip.run.signals import SIGNALLED, signal
 from gossip.run.supervisor import ADDRESS_LOST, AGENT_FAILED, INVALID_SETTINGS, NEVER, Supervisor
+from gossip.system.signals import SIGNALLED, signal
 
 PORT_TIMEOUT = 10.0
 """Seconds after which the agent joins although the port is closed. Health checks keep traffic away."""

@@ -13,9 +13,9 @@ from gossip.run.application import Application
 from gossip.run.free_memory import free_memory
 from gossip.run.health_marker import HealthMarker
 from gossip.run.log_lines import LogWriter
-from gossip.run.signals import exit_code_of, signal
 from gossip.run.spawn import CANNOT_EXECUTE, STDERR, Command
 from gossip.run.supervisor import Supervisor
+from gossip.system.signals import exit_code_of, signal
 
 PR_SET_CHILD_SUBREAPER = 36
 SI_KERNEL = 0x80

@@ -3,8 +3,8 @@
 import marshal
 import os
 
-from gossip.kernel_files import process_fields, read_file
 from gossip.run.recipients import Process
+from gossip.system.kernel_files import process_fields, read_file
 
 _STATE, _PARENT, _IGNORED, _CAUGHT = 0, 1, 30, 31
 """Indexes into `process_fields`."""

@@ -5,7 +5,7 @@ workers itself. A shell does not pass signals on, unless a script has a trap for
 CMD, or under a script without ``exec``, the signal goes to the commands that the shell has started.
 """
 
-from gossip.run.signals import signal
+from gossip.system.signals import signal
 
 SHELLS = frozenset(("sh", "ash", "bash", "dash", "hush", "ksh", "mksh", "zsh"))
 

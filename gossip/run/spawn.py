@@ -5,8 +5,8 @@ This uses fork and exec. glibc's posix_spawn would leave two signals ignored in 
 
 import os
 
-from gossip.escape import printable
-from gossip.run.signals import signal
+from gossip.system.signals import signal
+from gossip.text.escape import printable
 
 STDOUT, STDERR = 1, 2
 INVALID_USAGE, CANNOT_EXECUTE, NOT_FOUND = 2, 126, 127

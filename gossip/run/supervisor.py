@@ -27,7 +27,7 @@ from gossip.run.actions import (
     StopApplication,
     log,
 )
-from gossip.run.signals import SIGNALLED, signal
+from gossip.system.signals import SIGNALLED, signal
 
 NEVER = float("inf")
 AGENT_LEFT, AGENT_FAILED, INVALID_SETTINGS, ADDRESS_LOST = 0, 1, 2, 3

@@ -8,7 +8,7 @@ from functools import lru_cache
 from types import MappingProxyType
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
-from gossip.host_port import split_host_port
+from gossip.text.host_port import split_host_port
 from gossip.wire.messages import MAX_META_BYTES
 from gossip.wire.msgpack_compat import pack_struct, unpack_value
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from gossip.errors import ConfigError, os_reason
-from gossip.safe_read import read_text
 from gossip.settings.source import Source, toml_source
+from gossip.system.safe_read import read_text
 
 JSON, TOML = ".json", ".toml"
 MAX_FILES = 1000

@@ -10,7 +10,7 @@ from msgspec import Struct, to_builtins
 from gossip.settings.duration import Seconds, duration_text
 from gossip.settings.merge import C, Merged
 from gossip.settings.setting import Implied, settings_of
-from gossip.toml_writer import inline_text
+from gossip.text.toml_writer import inline_text
 
 
 def explain(merged: Merged[C], derived: Container[str] = ()) -> Iterator[str]:

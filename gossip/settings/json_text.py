@@ -3,7 +3,7 @@
 import json
 
 from gossip.errors import ConfigError
-from gossip.safe_read import found_at
+from gossip.system.safe_read import found_at
 
 
 def parse_json(text: str, source: str) -> object:

@@ -13,12 +13,12 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.safe_read import parse_toml
 from gossip.settings.conversion import convert, is_unset
 from gossip.settings.lenient import bare, has_comment
 from gossip.settings.locations import FILE_VARIABLES
 from gossip.settings.setting import Declared, Words, settings_of
 from gossip.settings.unsupported import absent_key
+from gossip.system.safe_read import parse_toml
 
 _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$")
 """Suffixes of the variables that Kubernetes and Docker links set in containers for each service."""

@@ -17,14 +17,14 @@ import msgspec
 from msgspec import Meta, Struct
 
 from gossip.errors import ConfigError, LocalProtocolError
-from gossip.safe_read import parse_toml
 from gossip.serf.config import SerfConfig
 from gossip.serf.tags import encode_tags
 from gossip.sim.actions import AnyAction, Names
 from gossip.sim.cpu import Machine
 from gossip.sim.network import LONGEST, Conditions, Latency, Seconds
 from gossip.swim.config import SwimConfig
-from gossip.toml_writer import toml_text
+from gossip.system.safe_read import parse_toml
+from gossip.text.toml_writer import toml_text
 from gossip.wire.keyring import OVERHEAD
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
-from gossip.host_port import MAX_PORT, host_port
+from gossip.text.host_port import MAX_PORT, host_port
 
 ADDRESS_CACHE_SIZE = 16_384
 """The size of the `unpack_address` cache. A pass over all members would miss a smaller cache every time."""

@@ -1,7 +1,7 @@
 /* The programs in /opt/gossip/bin. Each is a link to this launcher, which starts the bundled Python.
  *
  * The launcher is linked statically, so it runs in any image. It hides the variables that are meant for the
- * application's libraries and would break ours. gossip/original_environment.py restores them for the
+ * application's libraries and would break ours. gossip/system/original_environment.py restores them for the
  * application and for event handlers. The launcher changes nothing else that a process inherits.
  */
 #define _GNU_SOURCE

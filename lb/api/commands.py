@@ -9,9 +9,9 @@ import trio
 from msgspec import to_builtins
 from msgspec.structs import asdict
 
-from gossip.agent.http.message import Request, Response, Routes, as_json, error_response
 from gossip.errors import LocalProtocolError, os_reason
 from gossip.serf.members import MemberStatus
+from gossip.serving.http_message import Request, Response, Routes, as_json, error_response
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.history import History, HistoryEntry
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig

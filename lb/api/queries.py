@@ -6,8 +6,8 @@ import trio
 from msgspec import to_builtins
 from msgspec.structs import asdict
 
-from gossip.agent.http.message import Request, Response, Routes, as_json, as_long_json, error_response
 from gossip.errors import ConfigError
+from gossip.serving.http_message import Request, Response, Routes, as_json, as_long_json, error_response
 from lb.api.diff import unified
 from lb.controller import Controller
 from lb.haproxy.api.command_socket import HAProxyError

@@ -3,9 +3,9 @@
 import logging
 from pathlib import Path
 
-from gossip.agent.http.message import Routes
-from gossip.agent.ipc.listener import open_unix_listener
 from gossip.errors import ConfigError, StartError
+from gossip.serving.http_message import Routes
+from gossip.serving.listener import open_unix_listener
 
 log = logging.getLogger("lb")
 
@@ -20,6 +20,6 @@ async def serve(path: Path, routes: Routes) -> None:
     except (ConfigError, StartError) as error:
         log.warning("commands are not answered", extra={"reason": str(error)})
         return
-    from gossip.agent.http.server import HttpServer  # imported late, to keep startup fast
+    from gossip.serving.http_server import HttpServer  # imported late, to keep startup fast
 
     await HttpServer(listener, routes).run()

@@ -12,11 +12,11 @@ from pathlib import Path
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
-from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, GossipError, LocalProtocolError, os_reason
-from gossip.safe_read import read_bounded
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.listening import listening
+from gossip.system.atomic_file import replace_file
+from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.orders import ChallengeError
 from lb.certificates.worker import Worker
 from lb.peer_group import peer_balancers, peer_query

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import msgspec
 
-from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import replace_file
+from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.certificates.pairing import pair_up
 from lb.certificates.pem import KeyPair

@@ -10,9 +10,9 @@ import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError, os_reason
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import replace_file
+from gossip.system.safe_read import read_bounded
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
 from lb.certificates.published import Certificate
 

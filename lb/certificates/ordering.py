@@ -13,9 +13,9 @@ import msgspec
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.atomic_file import replace_file
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import replace_file
+from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.orders import ChallengeError, Orders
 from lb.certificates.automatic.settings import AcmeSettings
 from lb.certificates.automatic.storage import Storage

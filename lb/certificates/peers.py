@@ -14,11 +14,11 @@ import trio
 from msgspec.structs import replace
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.listening import listening
 from lb.certificates.published import wildcard_for
 from lb.peer_group import is_peer, peer_balancers, peer_query
 

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from msgspec import Struct
 
 from gossip.errors import GossipError
-from gossip.safe_read import decode_text
+from gossip.system.safe_read import decode_text
 from lb.certificates.published import Trust
 from lb.system.pem_blocks import PEM_BLOCK, is_truncated
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.account import check_account
 from lb.certificates.settings import CertificateSettings
 

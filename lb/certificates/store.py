@@ -21,7 +21,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError, os_reason
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 from lb.certificates import decisions
 from lb.certificates.automatic.storage import Storage
 from lb.certificates.copies import Copies

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 from lb.certificates.pem import CertificateError, parse
 from lb.certificates.settings import CertificateSettings
 

@@ -11,9 +11,9 @@ from gossip.agent.config.unit_view import why_unit_is_unreadable
 from gossip.agent.dry_start import why_agent_cannot_start
 from gossip.agent.service import warn_about_containers
 from gossip.errors import GossipError
-from gossip.host_port import MAX_PORT
 from gossip.settings.locations import LB_CONFIG, SETTINGS_DIR, named_file
 from gossip.settings.merge import Merged
+from gossip.text.host_port import MAX_PORT
 from lb.cli.api_client import request_balancer
 from lb.settings.config import LbConfig
 from lb.settings.loader import explained_agent_config

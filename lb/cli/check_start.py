@@ -8,7 +8,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from gossip.agent.log.handlers import record_fields
+from gossip.serving.log.handlers import record_fields
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.worker_record import read_record
 from lb.peers.cache import read_peer_cache

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from gossip.escape import printable
+from gossip.text.escape import printable
 from lb.cli.format_status import clock, paragraph, without_repeats
 
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from gossip.phrases import listed
+from gossip.text.phrases import listed
 from lb.cli.format_status import backend_warnings, clock, paragraph, without_repeats
 from lb.status.command_results import (
     BalancerOutcome,

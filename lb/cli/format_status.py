@@ -12,9 +12,9 @@ from msgspec.structs import asdict
 
 from gossip.cli.hold_format import hold_texts
 from gossip.drain.health_query import Severity, percent
-from gossip.escape import one_line, printable
 from gossip.ipc.overview_bodies import HoldOverview
-from gossip.phrases import duration_text
+from gossip.text.escape import one_line, printable
+from gossip.text.phrases import duration_text
 from lb.cli.responses import read_response
 from lb.status.model import BackendRow, ChangeRow, CommandStatus, ServerRow
 

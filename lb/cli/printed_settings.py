@@ -8,7 +8,7 @@ from msgspec import to_builtins
 from gossip.errors import GossipError
 from gossip.settings.dump import explain
 from gossip.settings.merge import Merged
-from gossip.toml_writer import inline_text
+from gossip.text.toml_writer import inline_text
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.render.renderer import Renderer

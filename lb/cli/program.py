@@ -23,7 +23,7 @@ from gossip.cli.settings_flags import (
 )
 from gossip.cli.sim_help import document_sim
 from gossip.cli.simulator.command import sim_commands
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 from gossip.version import build
 from lb.cli.commands import COMMANDS, lb_config_option
 from lb.cli.help import (

@@ -21,11 +21,11 @@ from pathlib import Path
 import trio
 
 from gossip.agent.agent import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, Agent
-from gossip.agent.log.handlers import logging_to_stderr
-from gossip.agent.readiness import check_ready_fd
 from gossip.agent.service import REPORT_BUG, refuse, surviving_early_reloads
 from gossip.errors import ConfigError, GossipError
-from gossip.escape import one_line
+from gossip.serving.log.handlers import logging_to_stderr
+from gossip.serving.readiness import check_ready_fd
+from gossip.text.escape import one_line
 from lb.daemon.daemon import open_daemon
 from lb.daemon.fast_start import digest_settings
 from lb.daemon.reloads import SettingsSource

@@ -15,7 +15,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.tasks.reload import Accept, changed_keys
 from gossip.errors import ConfigError, GossipError
 from gossip.ipc.reload_bodies import ReloadResult
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 from lb.certificates.service import CertificateService
 from lb.controller import Controller
 from lb.haproxy.balancer import HAProxyBalancer

@@ -21,9 +21,9 @@ from pathlib import Path
 import trio
 from msgspec import Struct
 
-from gossip.atomic_file import WRITE_PERMISSION_BITS
 from gossip.errors import ConfigError, GossipError
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import WRITE_PERMISSION_BITS
+from gossip.system.safe_read import read_bounded
 from lb.haproxy.api.client import HAProxy, Sockets
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.files.fallback_config import FallbackConfig

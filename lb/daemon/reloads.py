@@ -13,12 +13,12 @@ from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.unit_view import with_edited_variables
 from gossip.agent.dry_start import listeners_of
-from gossip.agent.http.message import Request, Response, Routes, as_json
-from gossip.agent.log.handlers import LEVELS
 from gossip.agent.tasks.reload import Accept, LoadedSettings, changed_keys
 from gossip.errors import ConfigError
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.ipc.reload_bodies import ReloadResult
+from gossip.serving.http_message import Request, Response, Routes, as_json
+from gossip.serving.log.handlers import LEVELS
 from gossip.settings.locations import check_not_removed
 from lb.api.commands import wait_until_applied
 from lb.daemon.current_site import CurrentSite

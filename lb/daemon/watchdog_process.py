@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from gossip.original_environment import without_secrets
+from gossip.system.original_environment import without_secrets
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.failover import watchdog
 

@@ -17,10 +17,10 @@ from pathlib import Path
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
-from gossip.host_port import parse_port
 from gossip.serf.effects import Effect, MemberEvent
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serving.listening import listening
+from gossip.text.host_port import parse_port
 from lb.policy.plan import Registration
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile

@@ -19,11 +19,11 @@ import trio
 from msgspec import Struct
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect, MemberJoined, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery, QueryRequest
+from gossip.serving.listening import listening
 from lb.controller import Controller
 from lb.peer_group import QUERY_TIMEOUT, is_peer, peer_balancers, peer_query
 from lb.peers.drain_store import DrainRecord, DrainStore, FullError, decode_records

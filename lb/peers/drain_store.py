@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 
 from gossip.errors import GossipError, RemoteProtocolError
-from gossip.phrases import listed
+from gossip.text.phrases import listed
 from lb.haproxy.files.config_file import ConfigFile
 from lb.state_files.state_file import StateFile
 

@@ -18,9 +18,9 @@ import trio
 from msgspec import Struct
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.peer_group import peer_balancers, peer_query

@@ -21,11 +21,11 @@ from msgspec.structs import replace
 from gossip.drain.holds import advertised
 from gossip.drain.protocol import in_name
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE, deploy_limit
+from gossip.drain.weights import DEFAULT_WEIGHT, MAX_WEIGHT, Weight, advertised_weights, has_invalid_weight
 from gossip.errors import ConfigError, LocalProtocolError
-from gossip.host_port import MAX_PORT, host_port
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE, split_service_address
-from gossip.weights import DEFAULT_WEIGHT, MAX_WEIGHT, Weight, advertised_weights, has_invalid_weight
+from gossip.text.host_port import MAX_PORT, host_port
 from lb.policy.shares import haproxy_weights
 from lb.policy.validation import (
     HASH_DIGITS,

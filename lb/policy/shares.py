@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from math import fsum
 
-from gossip.weights import DEFAULT_WEIGHT, MAX_PERCENT, MAX_WEIGHT, Weight
+from gossip.drain.weights import DEFAULT_WEIGHT, MAX_PERCENT, MAX_WEIGHT, Weight
 
 ERROR_DIGITS = 9
 """Decimal places to which deviations are compared, so that floating-point noise does not decide a tie."""

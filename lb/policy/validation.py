@@ -11,9 +11,9 @@ from functools import lru_cache
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
-from gossip import host_port
+from gossip.drain.weights import MAX_WEIGHT
 from gossip.errors import ConfigError
-from gossip.weights import MAX_WEIGHT
+from gossip.text import host_port
 from gossip.wire.address import METADATA_SERVICES
 
 Network = IPv4Network | IPv6Network

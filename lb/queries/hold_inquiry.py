@@ -20,7 +20,7 @@ from gossip.drain.hold_query import (
     Verdict,
 )
 from gossip.drain.holds import Phase, Target
-from gossip.phrases import shortened
+from gossip.text.phrases import shortened
 from lb.policy.explain import statements
 from lb.policy.health import Health
 from lb.policy.members import MemberState

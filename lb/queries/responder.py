@@ -7,10 +7,10 @@ from contextlib import suppress
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.listening import listening
 from gossip.drain.protocol import DRAINED
 from gossip.errors import LocalProtocolError
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
 from lb.policy.snapshot import Policy

@@ -22,7 +22,7 @@ from collections.abc import Iterable, Sequence
 from gossip.drain.hold_query import HoldRequest, Report, Verdict
 from gossip.drain.holds import Phase
 from gossip.drain.turns import Condition, Deploy, Turn, turn
-from gossip.phrases import listed
+from gossip.text.phrases import listed
 from lb.policy.view import ServerView
 from lb.queries.backend_hosts import Backend, Host, Snapshot
 from lb.queries.seen_deploys import SeenDeploy, SeenDeploys, failure_text

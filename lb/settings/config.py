@@ -13,9 +13,9 @@ import msgspec
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded, read_text
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Implied, Setting, Words
+from gossip.system.safe_read import read_bounded, read_text
 from lb.certificates.automatic.settings import LETS_ENCRYPT, AcmeSettings
 from lb.haproxy.api.client import Sockets
 from lb.haproxy.config.parser import sections

@@ -14,12 +14,12 @@ from typing import Annotated
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.safe_read import parse_toml, read_bounded, read_text
 from gossip.settings.lenient import bare
 from gossip.settings.locations import LB_CONFIG, default_file, named_file
 from gossip.settings.merge import merge
 from gossip.settings.setting import Setting
 from gossip.settings.source import environment_source, flag_source, setting_of_key, table_source
+from gossip.system.safe_read import parse_toml, read_bounded, read_text
 
 ENVIRONMENT_PREFIX = "GOSSIP_LB_"
 TABLE = "lb"

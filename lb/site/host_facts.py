@@ -13,7 +13,7 @@ from functools import cache, partial
 import msgspec
 
 from gossip.errors import ConfigError
-from gossip.host_port import host_port
+from gossip.text.host_port import host_port
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from gossip.errors import ConfigError, GossipError
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 from lb.certificates.published import Published
 from lb.haproxy.api.state_file import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from secrets import token_hex
 
-from gossip.atomic_file import fill_file
 from gossip.errors import ConfigError, GossipError, StartError, path_error
+from gossip.system.atomic_file import fill_file
 from lb.state_files.lock import DirectoryLock
 
 FDINFO = Path("/proc/self/fdinfo")

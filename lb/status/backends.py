@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from msgspec import Struct
 
 from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
-from gossip.phrases import counted, listed
+from gossip.text.phrases import counted, listed
 from lb.policy.error_rate import WINDOW, ErrorRates, is_failing
 from lb.policy.traffic.findings import NO_FINDINGS, Findings, Kept
 from lb.policy.view import CheckState, Responses, ServerName, Servers, ServerView, Traffic, WorkerView

@@ -3,10 +3,10 @@
 import re
 from collections.abc import Iterable, Iterator
 
-from gossip.agent.http.exposition import Family, single
 from gossip.drain.health_query import HealthLine, Severity
-from gossip.phrases import counted
-from gossip.wall_clock import duration
+from gossip.serving.exposition import Family, single
+from gossip.system.wall_clock import duration
+from gossip.text.phrases import counted
 from lb.certificates.published import Certificate, CertificateSet, FailedOrder, format_time
 from lb.status.model import CertificateReport, Expiry
 

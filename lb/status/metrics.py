@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence, Set
 from heapq import nlargest
 from itertools import islice
 
-from gossip.agent.http.exposition import Family, single
+from gossip.serving.exposition import Family, single
 from lb.policy.decision import PolicyPhase, Reason, Topic
 from lb.policy.error_rate import ErrorRates
 from lb.policy.snapshot import PolicySnapshot

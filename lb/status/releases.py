@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from gossip.phrases import counted
+from gossip.text.phrases import counted
 from lb.policy.snapshot import PolicySnapshot
 from lb.queries.backend_hosts import StoppedRelease
 from lb.status.backends import MAX_NAMES, named

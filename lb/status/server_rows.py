@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from operator import attrgetter
 
 from gossip.drain.health_query import HealthLine, Severity, percent
-from gossip.phrases import counted, duration_text
 from gossip.serf.node import SerfNode
-from gossip.wall_clock import MILLISECONDS, WallClock, duration
+from gossip.system.wall_clock import MILLISECONDS, WallClock, duration
+from gossip.text.phrases import counted, duration_text
 from lb.policy.decision import Note, Topic
 from lb.policy.error_rate import ErrorRates
 from lb.policy.explain import phrases

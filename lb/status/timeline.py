@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence, Set
 import trio
 
 from gossip.settings.duration import Seconds
-from gossip.wall_clock import WallClock, duration
+from gossip.system.wall_clock import WallClock, duration
 from lb.controller import Controller
 from lb.haproxy.api.observer import WorkerObserver
 from lb.policy.decision import PlanStep

@@ -4,7 +4,7 @@ import gc
 from importlib import import_module
 
 for name in (
-    "gossip.agent.http.server",
+    "gossip.serving.http_server",
     "gossip.agent.http.app",
     "gossip.agent.service",
     "gossip.cli.commands",

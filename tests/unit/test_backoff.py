@@ -3,7 +3,7 @@
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from gossip.backoff import Backoff
+from gossip.system.backoff import Backoff
 
 seconds = st.floats(0, 1e9)
 

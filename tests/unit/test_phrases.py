@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.phrases import counted, duration_text, listed, shortened
+from gossip.text.phrases import counted, duration_text, listed, shortened
 
 
 @pytest.mark.parametrize(

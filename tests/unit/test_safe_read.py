@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from gossip.safe_read import (
+from gossip.system.safe_read import (
     MAX_FILE_BYTES,
     MAX_KEY_PARTS,
     decode_text,

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.host_port import host_port
-from gossip.service_spec import parse_label, parse_services
+from gossip.agent.config.service_spec import parse_label, parse_services
+from gossip.text.host_port import host_port
 
 names = st.from_regex(r"[a-z][a-z0-9_.-]{0,6}", fullmatch=True)
 ports = st.integers(1, 65535)

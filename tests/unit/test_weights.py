@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.service_spec import parse_label, parse_services, split_weights
-from gossip.weights import (
+from gossip.agent.config.service_spec import parse_label, parse_services, split_weights
+from gossip.drain.weights import (
     Weight,
     advertised_weights,
     decode_weights,

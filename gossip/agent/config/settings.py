@@ -15,15 +15,7 @@ from typing import Annotated
 from msgspec import Struct
 
 from gossip.agent.config.accepted import Duration, FilePath, TextList, TextTable
-from gossip.agent.config.endpoint import (
-    GOSSIP_PORT,
-    Endpoint,
-    Seed,
-    parse_endpoint,
-    parse_listener,
-    parse_rpc_address,
-    parse_seed,
-)
+from gossip.agent.config.service_spec import parse_services
 from gossip.agent.config.validators import (
     address_text,
     auth_text,
@@ -36,7 +28,15 @@ from gossip.agent.config.validators import (
     rpc_text,
     seed_text,
 )
-from gossip.service_spec import parse_services
+from gossip.serving.endpoint import (
+    GOSSIP_PORT,
+    Endpoint,
+    Seed,
+    parse_endpoint,
+    parse_listener,
+    parse_rpc_address,
+    parse_seed,
+)
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Serf, Setting, Words
 from gossip.wire.keyring import decode_key

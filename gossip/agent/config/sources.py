@@ -13,21 +13,21 @@ import msgspec
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
 from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults, image_environment
+from gossip.agent.config.service_spec import split_weights
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, key_credential
 from gossip.agent.state.tags_file import read_tags_file
 from gossip.drain.protocol import OUT_OTHER, in_name
+from gossip.drain.weights import CONFIGURED_PREFIX
 from gossip.errors import ConfigError
-from gossip.host_port import parse_port
-from gossip.safe_read import read_text
 from gossip.serf.tags import SERVICE, split_service_address
-from gossip.service_spec import split_weights
 from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
 from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
 from gossip.settings.source import Source, environment_source, flag_source, keyword_sources
-from gossip.weights import CONFIGURED_PREFIX
+from gossip.system.safe_read import read_text
+from gossip.text.host_port import parse_port
 from gossip.wire.keyring import decode_key
 
 DEFAULT_FILE_NAME = "agent.toml"

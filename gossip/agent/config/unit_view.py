@@ -11,8 +11,8 @@ from pathlib import Path
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX
 from gossip.agent.config.systemd_unit import KEY_FILE, RELOAD_VARIABLES
-from gossip.safe_read import read_text
 from gossip.settings.locations import SETTINGS_DIR, default_file, why_directory_is_unreadable
+from gossip.system.safe_read import read_text
 
 UNIT_SETTINGS_DIR = "/etc/gossip"
 KEY_NAME = "gossip.key"

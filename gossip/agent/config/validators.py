@@ -5,7 +5,7 @@ Each validator returns the normalized value, or raises `ValueError` with the rea
 
 import re
 
-from gossip.agent.config.endpoint import (
+from gossip.serving.endpoint import (
     EVERYWHERE,
     GOSSIP_PORT,
     Endpoint,

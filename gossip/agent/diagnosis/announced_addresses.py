@@ -8,9 +8,9 @@ reach the agent, or the server that runs alongside it.
 import logging
 from collections.abc import Sequence
 
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.symptoms import Symptoms
 from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
+from gossip.serving.log.rate_limit import LogRateLimiter
 
 log = logging.getLogger("gossip.agent")
 

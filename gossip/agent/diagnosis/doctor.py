@@ -17,7 +17,6 @@ import trio
 
 from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, failed_deploys
 from gossip.agent.diagnosis.hold_history import hold_rows
-from gossip.agent.listening import listening
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
@@ -25,10 +24,11 @@ from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
 from gossip.serf.seeds import SeedKind
+from gossip.serving.listening import listening
 from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
-from gossip.wall_clock import duration
+from gossip.system.wall_clock import duration
 
 if TYPE_CHECKING:
     from gossip.agent.diagnosis.network_check import NetworkCheck

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from gossip.agent.diagnosis.member_history import Case, MemberHistoryEntry
 from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
 from gossip.swim.evidence import Evidence, ProbeRecord
-from gossip.wall_clock import WallClock, duration
+from gossip.system.wall_clock import WallClock, duration
 
 if TYPE_CHECKING:
     from gossip.agent.node.driver import Driver

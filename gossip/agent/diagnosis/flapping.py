@@ -6,7 +6,7 @@ from gossip.agent.diagnosis.member_history import MemberHistoryEntry
 from gossip.agent.diagnosis.network_faults import WARNING
 from gossip.agent.node.symptoms import WINDOW
 from gossip.ipc.doctor_bodies import DoctorFinding
-from gossip.phrases import duration_text, listed
+from gossip.text.phrases import duration_text, listed
 
 MIN_OUTAGES = 3
 """How many outages within `WINDOW` make a member flapping. One or two may be restarts."""

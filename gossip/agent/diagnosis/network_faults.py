@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from gossip.ipc.doctor_bodies import DoctorFinding
-from gossip.phrases import listed
+from gossip.text.phrases import listed
 from gossip.wire.address import Address
 
 ERROR, WARNING = "error", "warning"

@@ -14,7 +14,7 @@ from gossip.agent.diagnosis.explain import convert_entry
 from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
 from gossip.serf.members import MemberStatus
-from gossip.wall_clock import WallClock
+from gossip.system.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

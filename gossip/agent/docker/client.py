@@ -25,7 +25,7 @@ from gossip.agent.docker.models import (
     Version,
 )
 from gossip.errors import os_reason
-from gossip.host_port import parse_port
+from gossip.text.host_port import parse_port
 
 PREFERRED_API = (1, 41)
 """The API version to use if the engine supports it. Otherwise the closest supported version is used."""

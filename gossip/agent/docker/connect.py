@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 import trio
 
-from gossip.host_port import split_host_port
+from gossip.text.host_port import split_host_port
 
 CONNECT_TIMEOUT = 1.0
 PROXY_CLOSE_TIMEOUT = 0.1

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gossip.agent.docker.labels import ServiceEndpoint
 from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, Event, Summary
-from gossip.weights import Weight
+from gossip.drain.weights import Weight
 
 MAX_CONTAINERS = 1024
 """Labelled containers that are tracked; far more than fit into the tags of an agent."""

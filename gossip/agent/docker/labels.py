@@ -6,6 +6,7 @@ from ipaddress import ip_address
 from types import MappingProxyType
 from typing import NamedTuple
 
+from gossip.agent.config.service_spec import parse_label
 from gossip.agent.docker.models import (
     COMPOSE_NETWORK_LABEL,
     COMPOSE_ONE_OFF_LABEL,
@@ -16,10 +17,9 @@ from gossip.agent.docker.models import (
     Binding,
     Details,
 )
-from gossip.host_port import host_port, parse_port
-from gossip.service_spec import parse_label
+from gossip.drain.weights import Weight, parse_weight
 from gossip.settings.lenient import bare
-from gossip.weights import Weight, parse_weight
+from gossip.text.host_port import host_port, parse_port
 
 WILDCARD_HOSTS = ("", "0.0.0.0", "::")  # noqa: S104 - compared, not listened on
 MAX_QUOTED_LENGTH = 100

@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from gossip.agent.docker.containers import ContainerServer
 from gossip.drain.protocol import out_name
+from gossip.drain.weights import CONFIGURED_PREFIX, Weight, encode_weights, instance_of
 from gossip.serf.tags import SERVICE, encode_tags
-from gossip.weights import CONFIGURED_PREFIX, Weight, encode_weights, instance_of
 from gossip.wire.messages import MAX_META_BYTES
 
 HEADER_BYTES = 3

@@ -49,9 +49,9 @@ from gossip.agent.docker.labels import (
 )
 from gossip.agent.docker.models import COMPOSE_PROJECT_LABEL, Details
 from gossip.agent.docker.sockets import first_existing, is_stale_mount
-from gossip.agent.log.rate_limit import LogRateLimiter
+from gossip.drain.weights import Weight
 from gossip.errors import StartError
-from gossip.weights import Weight
+from gossip.serving.log.rate_limit import LogRateLimiter
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent

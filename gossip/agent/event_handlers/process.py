@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from gossip.original_environment import current_environment, without_secrets
+from gossip.system.original_environment import current_environment, without_secrets
 
 KILL_DELAY = 2.0
 """Seconds between SIGTERM and SIGKILL when a script is stopped.

@@ -22,13 +22,13 @@ from gossip.agent.event_handlers.invocation import (
 from gossip.agent.event_handlers.process import BackgroundOutput, run_script
 from gossip.agent.event_handlers.schedule import Schedule, ScriptRun
 from gossip.agent.event_handlers.specification import EventHandler, parse_handlers
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import GossipError, os_reason
 from gossip.serf.effects import Effect
 from gossip.serf.members import SerfMember
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.log.exceptions import BugReporter
+from gossip.serving.log.rate_limit import LogRateLimiter
 from gossip.settings.duration import Seconds
 from gossip.wire.serf_messages import UserEvent
 

@@ -1,1 +1,1 @@
-"""The agent's HTTP servers: the control socket, and the dashboard, API and metrics on TCP."""
+"""The agent's HTTP server on TCP: the dashboard, the API and the metrics."""

@@ -9,13 +9,13 @@ from urllib.parse import unquote_to_bytes
 
 from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
-from gossip.agent.http.message import Request, Response, as_json, error_response
 from gossip.ipc.overview_bodies import as_json_object
-from gossip.wall_clock import WallClock
+from gossip.serving.http_message import Request, Response, as_json, error_response
+from gossip.system.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
-    from gossip.agent.http.message import Routes
+    from gossip.serving.http_message import Routes
 
 MEMBERS = "/v1/members"
 MEMBER = "/v1/members/"

@@ -10,18 +10,18 @@ import trio
 from gossip.agent.http.api import Api
 from gossip.agent.http.auth import AccessControl
 from gossip.agent.http.dashboard import FOLDER, show_page
-from gossip.agent.http.message import JSON, Response, as_long_json
 from gossip.agent.http.metrics import Metrics
-from gossip.agent.http.server import HttpServer
 from gossip.agent.http.sse import EventBroadcaster
-from gossip.agent.node.connection_limits import ConnectionLimits
+from gossip.serving.connection_limits import ConnectionLimits
+from gossip.serving.http_message import JSON, Response, as_long_json
+from gossip.serving.http_server import HttpServer
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from gossip.agent.agent import Agent, Section
-    from gossip.agent.http.message import Request, Routes
-    from gossip.agent.ipc.listener import RpcListener
+    from gossip.serving.http_message import Request, Routes
+    from gossip.serving.listener import RpcListener
 
 MAX_CONNECTIONS = 64
 """Maximum number of clients. A new client evicts the one that has been idle longest."""

@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.agent.http.message import Response, error_response
-from gossip.host_port import split_host_port
+from gossip.serving.http_message import Response, error_response
+from gossip.text.host_port import split_host_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from gossip.agent.http.message import Request
+    from gossip.serving.http_message import Request
 
 PAGE = "/"
 """The only path that other sites may link to."""

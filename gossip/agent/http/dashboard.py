@@ -8,7 +8,7 @@ from functools import cache
 from hashlib import sha256
 from pathlib import Path
 
-from gossip.agent.http.message import Request, Response
+from gossip.serving.http_message import Request, Response
 
 FOLDER = Path(__file__).parent
 HTML = "text/html; charset=utf-8"

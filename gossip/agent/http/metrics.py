@@ -15,9 +15,6 @@ from typing import TYPE_CHECKING
 from zlib import crc32
 
 from gossip.agent.diagnosis.hold_history import hold_rows
-from gossip.agent.http.exposition import CONTENT_TYPE, Family, expose, single
-from gossip.agent.http.message import Request, Response
-from gossip.agent.log.handlers import dropped_lines
 from gossip.drain.holds import Phase
 from gossip.ipc.departures import RECENT_DEPARTURE
 from gossip.serf.effects import (
@@ -34,6 +31,9 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus
+from gossip.serving.exposition import CONTENT_TYPE, Family, expose, single
+from gossip.serving.http_message import Request, Response
+from gossip.serving.log.handlers import dropped_lines
 from gossip.version import build
 
 if TYPE_CHECKING:

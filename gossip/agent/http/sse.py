@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.http.message import Response, encode_json, error_response
-from gossip.agent.log.exceptions import BugReporter
 from gossip.serf.effects import MemberEvent
+from gossip.serving.http_message import Response, encode_json, error_response
+from gossip.serving.log.exceptions import BugReporter
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 
-    from gossip.agent.http.message import Request
     from gossip.serf.effects import Effect
+    from gossip.serving.http_message import Request
 
 EVENTS = "text/event-stream"
 MAX_READERS = 32

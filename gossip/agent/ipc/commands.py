@@ -15,7 +15,6 @@ import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.keys import QUERY_NAME
-from gossip.agent.log.handlers import dropped_lines
 from gossip.agent.state import tags_file
 from gossip.drain.holds import with_holds
 from gossip.drain.protocol import in_name, out_name
@@ -39,6 +38,7 @@ from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.pattern import anchored
 from gossip.serf.queries import QueryRequest
 from gossip.serf.tags import encode_tags
+from gossip.serving.log.handlers import dropped_lines
 from gossip.wire.keyring import decode_base64
 from gossip.wire.messages import MAX_META_BYTES
 from gossip.wire.query_codec import KeyResponse, decode_key_response, encode_key_request

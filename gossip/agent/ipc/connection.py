@@ -21,7 +21,6 @@ from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
 from gossip.agent.ipc.output import Output
 from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription
-from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError
 from gossip.ipc.bodies import Auth, Handshake, MonitorLevel, StopRequest, StreamFilter
 from gossip.ipc.events import EventFilter
@@ -48,6 +47,7 @@ from gossip.ipc.protocol import (
 from gossip.ipc.query_bodies import KeyReport, SendQuery, SendResponse
 from gossip.serf.queries import INTERNAL_PREFIX, IncomingQuery, QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
+from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.wire.object_reader import CHUNK_BYTES
 
 AUTH_TIMEOUT = 10.0

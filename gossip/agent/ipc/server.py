@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.exceptions import unwrap_group
-from gossip.agent.log.rate_limit import LogRateLimiter
-from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
 from gossip.agent.process_tuning import release_memory
 from gossip.errors import RemoteProtocolError, os_reason
+from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot
+from gossip.serving.listener import RpcListener, serve_clients
+from gossip.serving.log.exceptions import unwrap_group
+from gossip.serving.log.rate_limit import LogRateLimiter
 
 if TYPE_CHECKING:
     from gossip.agent.ipc.connection import IpcConnection

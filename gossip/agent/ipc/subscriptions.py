@@ -15,7 +15,6 @@ import trio
 from gossip.agent.agent import Agent
 from gossip.agent.coalesce import CoalescedEvent, CoalescedEvents
 from gossip.agent.ipc.output import Output
-from gossip.agent.log.handlers import LEVELS, LogRing
 from gossip.agent.supervise import keep_running
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
 from gossip.ipc.events import EventFilter
@@ -23,6 +22,7 @@ from gossip.ipc.protocol import encode_record
 from gossip.ipc.query_bodies import QueryRecord
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.log.handlers import LEVELS, LogRing
 from gossip.wire.serf_messages import UserEvent
 
 QUEUED_RECORDS = 512

@@ -20,11 +20,10 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.log.members import MemberEventLog
 from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
+from gossip.agent.node.event_log import MemberEventLog
 from gossip.agent.node.host_loop import Served, own_loop
 from gossip.agent.node.outbound_streams import OutgoingStreams
 from gossip.agent.node.own_address import OwnAddress
@@ -48,6 +47,7 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.node import SerfNode
+from gossip.serving.log.exceptions import BugReporter
 from gossip.swim.effects import (
     BroadcastFinished,
     OpenPushPull,

@@ -16,7 +16,6 @@ from typing import Protocol
 
 import trio
 
-from gossip.agent.node.resolve import Lookup, SeedResolver
 from gossip.agent.node.seed_checks import ContactHistory, Outcome, next_wait, seeds_to_check
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
@@ -24,6 +23,7 @@ from gossip.serf.effects import ContactSeed, JoinEffect, JoinEnded, ResolveSeeds
 from gossip.serf.join import NO_ATTEMPT
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
+from gossip.serving.resolve import Lookup, SeedResolver
 from gossip.wire.address import Address
 from gossip.wire.messages import PushPull
 

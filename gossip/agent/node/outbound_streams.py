@@ -9,13 +9,13 @@ from typing import Protocol
 
 import trio
 
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.log.members import MemberEventLog
+from gossip.agent.node.event_log import MemberEventLog
 from gossip.agent.node.join import Apply, Joins
 from gossip.agent.node.streams import NoReplyError, StreamHost, Streams
 from gossip.agent.node.transport import dial_error
 from gossip.errors import RemoteProtocolError
 from gossip.serf.local_state import OwnState
+from gossip.serving.log.exceptions import BugReporter
 from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.swim.probe import Probe
 from gossip.wire.address import Address

@@ -12,8 +12,8 @@ from ipaddress import ip_address
 from math import inf
 from typing import NamedTuple
 
-from gossip.agent.config.endpoint import parse_seed
 from gossip.serf.seeds import SeedKind, Seeds
+from gossip.serving.endpoint import parse_seed
 from gossip.wire.address import Address
 
 CHECK_INTERVAL = 5.0

@@ -21,8 +21,6 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import trio
 
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.own_address import OwnAddress
 from gossip.agent.node.symptoms import Symptoms
@@ -30,6 +28,8 @@ from gossip.agent.node.transport import Transport, connect
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.local_state import OwnState
 from gossip.serf.node import SerfNode
+from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot, source_of
+from gossip.serving.log.exceptions import BugReporter
 from gossip.wire.address import Address
 from gossip.wire.codec import encode, encode_push_pull
 from gossip.wire.messages import Ack, ErrorMessage, Ping, PushPull, StreamMessage, UserMessage

@@ -20,10 +20,10 @@ from contextlib import suppress
 import trio
 from msgspec import Struct
 
-from gossip.agent.close_on_fork import close_on_fork
-from gossip.agent.config.endpoint import EVERYWHERE
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.errors import StartError, os_reason
+from gossip.serving.close_on_fork import close_on_fork
+from gossip.serving.endpoint import EVERYWHERE
+from gossip.serving.log.rate_limit import LogRateLimiter
 from gossip.wire.address import Address
 from gossip.wire.packet import MAX_DATAGRAM_BYTES
 

@@ -12,10 +12,10 @@ from pathlib import Path
 from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
-from gossip.atomic_file import replace_file
 from gossip.drain.holds import Phase, holds_in, with_holds
 from gossip.drain.releases import deploy_tags, release_tags
-from gossip.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
+from gossip.system.atomic_file import replace_file
+from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
 
 MAX_BYTES = 4096
 

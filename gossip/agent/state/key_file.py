@@ -5,10 +5,10 @@ import errno
 import json
 from pathlib import Path
 
-from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import ConfigError
-from gossip.safe_read import read_text
 from gossip.settings.json_text import parse_json
+from gossip.system.atomic_file import overwrite_file, replace_file
+from gossip.system.safe_read import read_text
 from gossip.wire.keyring import Keyring
 
 MAX_KEY_FILE_BYTES = 64 * 1024

@@ -11,9 +11,9 @@ from pathlib import Path
 import msgspec
 
 from gossip.agent.state.key_file import MAX_KEY_FILE_BYTES
-from gossip.atomic_file import path_exists, replace_file
 from gossip.errors import ConfigError, LocalProtocolError, os_reason
-from gossip.safe_read import read_text
+from gossip.system.atomic_file import path_exists, replace_file
+from gossip.system.safe_read import read_text
 from gossip.wire.keyring import Keyring
 
 log = logging.getLogger("gossip.agent")

@@ -22,7 +22,6 @@ from threading import Lock
 
 import trio
 
-from gossip.agent.close_on_fork import close_on_fork
 from gossip.agent.state.snapshot_format import (
     LEAVE,
     Clocks,
@@ -34,7 +33,6 @@ from gossip.agent.state.snapshot_format import (
     read_snapshot,
     whole_snapshot,
 )
-from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import ConfigError, StartError, os_reason, path_error
 from gossip.serf.effects import (
     Effect,
@@ -47,7 +45,9 @@ from gossip.serf.effects import (
 )
 from gossip.serf.node import SerfNode
 from gossip.serf.saved_state import KnownPeer
+from gossip.serving.close_on_fork import close_on_fork
 from gossip.settings.duration import Seconds
+from gossip.system.atomic_file import overwrite_file, replace_file
 from gossip.wire.address import Address
 
 FLUSH_INTERVAL = 0.5

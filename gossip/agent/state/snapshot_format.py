@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 
 from gossip.errors import GossipError
-from gossip.host_port import parse_port
 from gossip.serf.members import MemberStatus
 from gossip.serf.saved_state import KnownPeer, SavedState
+from gossip.text.host_port import parse_port
 from gossip.wire.address import Address
 from gossip.wire.messages import MAX_NAME_BYTES
 from gossip.wire.serf_messages import MAX_U64

@@ -5,11 +5,11 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from gossip.atomic_file import path_exists, replace_file
 from gossip.errors import ConfigError
-from gossip.safe_read import read_text
 from gossip.serf.tags import encode_tags
 from gossip.settings.json_text import parse_json
+from gossip.system.atomic_file import path_exists, replace_file
+from gossip.system.safe_read import read_text
 
 
 def read_tags_file(path: Path) -> dict[str, str]:

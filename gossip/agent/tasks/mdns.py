@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
 from gossip.errors import StartError
-from gossip.host_port import host_port
 from gossip.serf.roster import GONE
+from gossip.serving.log.rate_limit import LogRateLimiter
+from gossip.text.host_port import host_port
 from gossip.wire.address import Address, pack_address
 
 if TYPE_CHECKING:

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.config import image_defaults
-from gossip.agent.config.endpoint import GOSSIP_PORT, Endpoint, parse_seed
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.node.interfaces import UNSPECIFIED
 from gossip.agent.process_tuning import release_memory
-from gossip.agent.readiness import announce_ready
 from gossip.serf.effects import Effect, JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.serf.seeds import SeedKind
+from gossip.serving.endpoint import GOSSIP_PORT, Endpoint, parse_seed
+from gossip.serving.log.rate_limit import LogRateLimiter
+from gossip.serving.readiness import announce_ready
 from gossip.settings.duration import Seconds
 from gossip.wire.address import Address
 

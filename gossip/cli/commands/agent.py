@@ -34,7 +34,7 @@ def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -
     from gossip.agent.config.printed import explain_agent
     from gossip.agent.config.sources import explained_config
     from gossip.agent.config.unit_view import adopt_unit_settings
-    from gossip.escape import one_line
+    from gossip.text.escape import one_line
 
     for note in [] if config_files else adopt_unit_settings(os.environ, "agent"):
         click.echo(f"# {one_line(note)}")
@@ -59,7 +59,7 @@ def _run(
 
     if port_timeout is None:
         return main(flags, config_files)
-    from gossip.cli.supervised_agent import JoinConditions, run_supervised
+    from gossip.agent.supervised.start import JoinConditions, run_supervised
 
     return run_supervised(flags, config_files, JoinConditions(port_timeout, needs_address, needs_accept))
 

@@ -204,10 +204,10 @@ def _run(
     """Run `procedure` on this host, and return its exit code."""
     import msgspec
 
-    from gossip.cli.child_command import DEPLOY_VARIABLE, ChildCommand
-    from gossip.cli.deploy_host import RealHost, run_blocking
     from gossip.deploy.host import AgentLostError, Interrupted
     from gossip.deploy.outcome import Options
+    from gossip.deploy_host.child_command import DEPLOY_VARIABLE, ChildCommand
+    from gossip.deploy_host.real_host import RealHost, run_blocking
     from gossip.drain.holds import holds_in
     from gossip.drain.releases import deploy_id
     from gossip.drain.targets import all_targets, parse_target

@@ -10,10 +10,10 @@ from gossip.cli.hold_format import hold_texts
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.health_query import HealthLine, Severity
-from gossip.escape import printable
 from gossip.ipc.doctor_bodies import Diagnosis, DoctorFinding
 from gossip.ipc.overview_bodies import HoldOverview
-from gossip.phrases import counted
+from gossip.text.escape import printable
+from gossip.text.phrases import counted
 
 HEALTHY, HAS_FINDINGS = 0, 1
 

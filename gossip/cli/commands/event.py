@@ -5,7 +5,7 @@ import click
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.escape import printable
+from gossip.text.escape import printable
 
 
 @documented("gossip event flush-cache products")

@@ -7,7 +7,7 @@ from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
-from gossip.escape import one_line, printable
+from gossip.text.escape import one_line, printable
 
 
 @documented(

@@ -6,7 +6,7 @@ from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.escape import printable
+from gossip.text.escape import printable
 
 
 @documented("gossip info --format json")

@@ -7,10 +7,10 @@ from gossip.cli.help import documented
 from gossip.cli.output import columns
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
-from gossip.escape import one_line
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from gossip.ipc.query_bodies import KeyReport
+from gossip.text.escape import one_line
 
 PROGRESS_TEXTS = {
     Command.INSTALL_KEY: ("Installing key", "installed key"),

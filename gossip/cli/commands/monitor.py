@@ -7,9 +7,9 @@ from gossip.cli.go_syntax import go_syntax
 from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError, GossipError
-from gossip.escape import one_line, printable
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
 from gossip.ipc.client import Client
+from gossip.text.escape import one_line, printable
 
 
 @documented(

@@ -9,9 +9,9 @@ from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.cli.tag_options import parse_tags
-from gossip.escape import printable
 from gossip.ipc.query_bodies import SendQuery
 from gossip.settings.duration import parse_duration
+from gossip.text.escape import printable
 
 
 @documented("gossip query uptime --tag zone=eu --timeout 5s")

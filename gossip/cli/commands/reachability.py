@@ -10,8 +10,8 @@ import click
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.escape import printable
 from gossip.ipc.query_bodies import SendQuery
+from gossip.text.escape import printable
 
 TOO_MANY_ACKS = "This could mean Serf is detecting false-failures due to a misconfiguration or network issue."
 TOO_FEW_ACKS = (

@@ -6,16 +6,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from gossip.agent.supervised.waiting import waiting_reason
 from gossip.cli.commands.deploy import ID_BYTES, duration_option, path_option, target_options
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import report_progress
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options
-from gossip.cli.waiting_agent import waiting_reason
 from gossip.errors import CommandFailedError, GossipError, os_reason
-from gossip.escape import one_line
 from gossip.ipc.client import Client
+from gossip.text.escape import one_line
 
 if TYPE_CHECKING:
     from gossip.deploy.host import DeployHost
@@ -55,10 +55,10 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     Without --remember, the command changes nothing. On a load balancer that has no services of its own, it
     succeeds once the load balancer has joined another member.
     """
-    from gossip.cli.deploy_host import RealHost, run_blocking  # `gossip --help` must not pay for these
     from gossip.deploy.host import AgentLostError
     from gossip.deploy.outcome import Options, Result, RolloutError
     from gossip.deploy.ready import ready
+    from gossip.deploy_host.real_host import RealHost, run_blocking  # `gossip --help` must not pay for these
     from gossip.drain.targets import parse_target
     from gossip.ipc.address import parse_agent_address
 
@@ -96,10 +96,10 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
     """Query the load balancers unless an earlier command has saved its verdict. Return what is true."""
     from msgspec.structs import replace
 
-    from gossip.cli import confirmation_file
-    from gossip.cli.repeated_ready import repeated_message
     from gossip.deploy.ready import SoakFailedError, ready, still_ready
     from gossip.deploy.rejection import drain_rejected, end_rejection
+    from gossip.deploy_host import confirmation_file
+    from gossip.deploy_host.repeated_ready import repeated_message
 
     path = confirmation_file.confirmation_path(
         f"{rpc_addr} {options.services} {options.check} {options.soak}"

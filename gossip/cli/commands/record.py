@@ -10,7 +10,7 @@ from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.cli.output_file import OutputFile
 from gossip.errors import CommandFailedError, ConfigError, os_reason
-from gossip.escape import one_line, printable
+from gossip.text.escape import one_line, printable
 
 DUMP_PATH = "/v1/record/dump"
 

@@ -17,7 +17,7 @@ from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
 from gossip.errors import CommandFailedError
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 
 if TYPE_CHECKING:
     from gossip.ipc.bodies import Member

@@ -7,8 +7,8 @@ from gossip.cli.go_syntax import go_syntax
 from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
-from gossip.escape import printable
 from gossip.ipc.coordinate_bodies import FoundCoordinate
+from gossip.text.escape import printable
 
 
 @documented("gossip rtt web-1 web-2")

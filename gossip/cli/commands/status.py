@@ -11,8 +11,8 @@ from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity, worst_first
-from gossip.escape import printable
 from gossip.ipc.reload_bodies import RELOAD_REJECTED
+from gossip.text.escape import printable
 
 if TYPE_CHECKING:
     from gossip.ipc.overview_bodies import Overview

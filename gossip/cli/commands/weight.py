@@ -4,17 +4,14 @@ from collections.abc import Mapping, Sequence
 
 import click
 
+from gossip.agent.config.service_spec import SERVICE_NAME
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import columns, report_progress
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.holds import advertised
 from gossip.drain.protocol import BALANCER
-from gossip.errors import ConfigError
-from gossip.serf.tags import SERVICE
-from gossip.service_spec import SERVICE_NAME
-from gossip.settings.lenient import quoted
-from gossip.weights import (
+from gossip.drain.weights import (
     CONFIGURED_PREFIX,
     DEFAULT_WEIGHT,
     OVERRIDE_PREFIX,
@@ -27,6 +24,9 @@ from gossip.weights import (
     instance_of,
     parse_weight,
 )
+from gossip.errors import ConfigError
+from gossip.serf.tags import SERVICE
+from gossip.settings.lenient import quoted
 
 RESET = "reset"
 PORT_TAG = "port"

@@ -129,9 +129,9 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 @run_options
 def run(plugins: Plugins, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
     """Run the scenario in a TOML file."""
-    from gossip.safe_read import read_text
     from gossip.sim.run import with_seed
     from gossip.sim.scenario import read_scenario
+    from gossip.system.safe_read import read_text
 
     chosen = read_scenario(read_text(scenario, "scenario"), str(scenario))
     if seed is not None:

@@ -11,7 +11,6 @@ from gossip.cli.hold_format import hold_texts
 from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
 from gossip.drain.holds import HOLD, REASON
 from gossip.drain.protocol import TAG, in_name
-from gossip.escape import printable
 from gossip.ipc.departures import earlier_departures, is_recent
 from gossip.ipc.overview_bodies import (
     ActiveSuspicion,
@@ -21,8 +20,9 @@ from gossip.ipc.overview_bodies import (
     Overview,
     TimelineEvent,
 )
-from gossip.phrases import duration_text
 from gossip.serf.tags import SERVICE
+from gossip.text.escape import printable
+from gossip.text.phrases import duration_text
 
 STYLES = {
     **{"suspected": "33", "leaving": "33", "failed": "1;31", "left": "2", "alive": "32", "title": "1"},

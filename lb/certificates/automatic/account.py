@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gossip.errors import ConfigError
-from gossip.safe_read import read_text
+from gossip.system.safe_read import read_text
 from lb.certificates.automatic.settings import EAB_KEY_SOURCES, AcmeSettings, email_warning, parse_eab_key
 
 MAX_KEY_FILE_BYTES = 16 * 1024

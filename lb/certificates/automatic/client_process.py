@@ -10,7 +10,7 @@ import msgspec
 import trio
 
 from gossip.errors import GossipError, os_reason
-from gossip.original_environment import without_secrets
+from gossip.system.original_environment import without_secrets
 from lb.certificates.automatic.messages import Request, Step
 
 CLIENT_TIMEOUT = 300.0

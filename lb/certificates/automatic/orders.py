@@ -13,7 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from gossip.errors import GossipError
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 from lb.certificates.automatic import messages, scheduler
 from lb.certificates.automatic.client_process import ClientError, run_client
 from lb.certificates.automatic.scheduler import Failure, Record, Task

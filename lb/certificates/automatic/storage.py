@@ -17,9 +17,9 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
-from gossip.atomic_file import path_exists, replace_file
 from gossip.errors import ConfigError, GossipError, os_reason
-from gossip.safe_read import read_bounded
+from gossip.system.atomic_file import path_exists, replace_file
+from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.scheduler import REPLACED_ACCOUNTS, Record
 
 STORAGE_NAME = ".lb.acme"

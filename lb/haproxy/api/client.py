@@ -23,8 +23,8 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.atomic_file import overwrite_file, replace_file
 from gossip.errors import is_transient
+from gossip.system.atomic_file import overwrite_file, replace_file
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError

@@ -22,7 +22,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.agent.batches import collect_in_batches
+from gossip.serving.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.poll_schedule import Due, due_reading

@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import LocalProtocolError
-from gossip.host_port import host_port
+from gossip.text.host_port import host_port
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.config.parser import ServerAddress
 from lb.policy.validation import is_safe_name, is_server_name

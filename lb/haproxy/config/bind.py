@@ -11,7 +11,7 @@ from ipaddress import IPv6Address, ip_address
 
 from msgspec import Struct
 
-from gossip.host_port import MAX_PORT, host_port
+from gossip.text.host_port import MAX_PORT, host_port
 from lb.haproxy.config.parser import Line, Section, sections, unquoted
 from lb.policy.validation import WILDCARDS
 

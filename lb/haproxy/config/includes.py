@@ -10,7 +10,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 
 MAX_INCLUDED_FILE_BYTES = 4 * 1024 * 1024
 

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Collection, Iterable
 
 from gossip.errors import os_reason
-from gossip.tcp_listeners import all_listeners
+from gossip.system.tcp_listeners import all_listeners
 from lb.haproxy.config.bind import Listener, listeners
 
 

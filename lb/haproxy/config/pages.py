@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from gossip.errors import ConfigError
-from gossip.safe_read import decode_text, read_bounded
+from gossip.system.safe_read import decode_text, read_bounded
 from lb.haproxy.config.parser import Section
 
 MAX_PAGE_BYTES = 15_000

@@ -17,7 +17,7 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from gossip.host_port import parse_port
+from gossip.text.host_port import parse_port
 from lb.policy.view import ServerName
 
 BLANK_DIGEST = "0" * 64

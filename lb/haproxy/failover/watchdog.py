@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.atomic_file import replace_file
+from gossip.system.atomic_file import replace_file
 from lb.haproxy.api.blocking_socket import RECEIVE_BYTES, send_command
 
 HEARTBEAT_TIMEOUT = 60.0

@@ -22,8 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 from time import gmtime, strftime
 
-from gossip.atomic_file import path_exists
 from gossip.errors import ConfigError, is_transient, os_reason
+from gossip.system.atomic_file import path_exists
 from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
 from lb.haproxy.files.permissions import copy_permissions, hide_from_others

@@ -68,7 +68,7 @@ class FallbackConfig:
 
 def main(path: str) -> None:
     """Install the fallback if needed. A failure is only logged: HAProxy reports an invalid file itself."""
-    from gossip.agent.log.handlers import logging_to_stderr
+    from gossip.serving.log.handlers import logging_to_stderr
 
     with logging_to_stderr("logfmt", "INFO"):
         try:

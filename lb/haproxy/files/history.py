@@ -17,8 +17,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from gossip.atomic_file import replace_file
 from gossip.errors import os_reason
+from gossip.system.atomic_file import replace_file
 from lb.haproxy.files.config_file import content_digest
 
 log = logging.getLogger("lb")

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gossip.kernel_files import start_ticks
+from gossip.system.kernel_files import start_ticks
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 

@@ -20,7 +20,7 @@ from pathlib import Path
 
 import trio
 
-from gossip.original_environment import without_secrets
+from gossip.system.original_environment import without_secrets
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.process.discovery import RunningMaster
 from lb.haproxy.process.pidfd import P_PIDFD, open_pidfd, signal_pidfd

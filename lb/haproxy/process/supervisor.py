@@ -25,8 +25,8 @@ from pathlib import Path
 
 import trio
 
-from gossip.backoff import Backoff
 from gossip.settings.duration import Seconds
+from gossip.system.backoff import Backoff
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.process import master_process

@@ -18,9 +18,9 @@ from pathlib import Path
 from time import monotonic
 
 from gossip.errors import ConfigError
-from gossip.original_environment import without_secrets
-from gossip.phrases import shortened
-from gossip.safe_read import read_bounded
+from gossip.system.original_environment import without_secrets
+from gossip.system.safe_read import read_bounded
+from gossip.text.phrases import shortened
 from lb.haproxy.config.managed_block import locate_line
 from lb.haproxy.process.pidfd import open_pidfd
 

@@ -12,8 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
-from gossip.host_port import MAX_PORT
 from gossip.settings.setting import Implied
+from gossip.text.host_port import MAX_PORT
 from lb.certificates.published import Redirects
 from lb.haproxy.render.routes import REQUEST_HOST
 from lb.haproxy.render.values import acl_lines, check_bind, check_path

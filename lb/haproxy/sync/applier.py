@@ -33,9 +33,9 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.backoff import Backoff
-from gossip.phrases import shortened
 from gossip.settings.duration import Seconds
+from gossip.system.backoff import Backoff
+from gossip.text.phrases import shortened
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError, UnreachableError
 from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig

@@ -20,7 +20,7 @@ import trio
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.safe_read import read_bounded
+from gossip.system.safe_read import read_bounded
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.certificate_paths import (
     CertificateReference,

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from gossip.kernel_files import read_file, start_ticks
+from gossip.system.kernel_files import read_file, start_ticks
 from lb.haproxy.api.servers_state import AdminState
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.policy.view import ServerName, WorkerIdentity

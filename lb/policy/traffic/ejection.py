@@ -13,7 +13,7 @@ from functools import cached_property
 from math import inf
 from operator import attrgetter
 
-from gossip.backoff import Backoff
+from gossip.system.backoff import Backoff
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
 from lb.policy.traffic.findings import Kept

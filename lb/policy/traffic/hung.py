@@ -18,8 +18,8 @@ from dataclasses import dataclass, field
 
 from msgspec import Struct
 
-from gossip.backoff import Backoff
 from gossip.drain.comparison import Attempts
+from gossip.system.backoff import Backoff
 from lb.policy.plan import Server
 from lb.policy.traffic.busy import is_substitute
 from lb.policy.traffic.inputs import Affinity, Membership, ProbeResults

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, Words, settings_of
-from gossip.toml_writer import toml_text
+from gossip.text.toml_writer import toml_text
 from lb.haproxy.render.renderer import default_template
 from lb.settings.config import LbConfig
 from tests.e2e.pairwise_config.values import KEY

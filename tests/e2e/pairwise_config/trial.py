@@ -22,9 +22,9 @@ from pathlib import Path
 from random import Random
 from urllib.error import URLError
 
-from gossip.agent.config.endpoint import parse_listener
 from gossip.errors import GossipError
 from gossip.ipc.client import Client
+from gossip.serving.endpoint import parse_listener
 from tests.e2e.pairwise_config.program import (
     Command,
     Settings,

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from gossip.agent.config.cross_checks import config_warnings
-from gossip.agent.config.endpoint import Endpoint, Seed
 from gossip.agent.config.settings import AgentConfig, normal_level
 from gossip.agent.config.sources import load_config
 from gossip.agent.state.key_file import read_key_file
 from gossip.errors import ConfigError
+from gossip.serving.endpoint import Endpoint, Seed
 from gossip.settings.lenient import parse_tag
 from gossip.wire.messages import MAX_NAME_BYTES
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from gossip.agent.node.connection_limits import ConnectionLimits, source_of
 from gossip.errors import RemoteProtocolError
+from gossip.serving.connection_limits import ConnectionLimits, source_of
 
 
 def make_limits(most=4, per_source=3, most_bytes=100, bytes_per_source=80):

@@ -11,18 +11,18 @@ import trio
 import trio.testing
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.http import server as control
-from gossip.agent.http.message import BINARY, Request, Response, as_json
-from gossip.agent.http.server import (
+from gossip.agent.service import run
+from gossip.errors import ConfigError, StartError
+from gossip.serving import http_server as control
+from gossip.serving.http_message import BINARY, Request, Response, as_json
+from gossip.serving.http_server import (
     MAX_BODY_BYTES,
     MAX_CONNECTIONS,
     MAX_HEAD_BYTES,
     READ_TIMEOUT,
     HttpServer,
 )
-from gossip.agent.ipc.listener import open_unix_listener
-from gossip.agent.service import run
-from gossip.errors import ConfigError, StartError
+from gossip.serving.listener import open_unix_listener
 from tests.integration.agent.control_harness import exchange, read_all
 from tests.integration.agent.harness import eventually, running
 from tests.support.waiting import TIMEOUT

@@ -2,8 +2,8 @@
 
 import trio
 
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.tasks.mdns import MAX_FOUND, QUIET, DiscoveredAddresses, _join, announcement
+from gossip.serving.log.rate_limit import LogRateLimiter
 from gossip.wire.address import Address
 from tests.integration.agent.harness import eventually, join, running, statuses, where
 

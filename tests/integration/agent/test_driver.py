@@ -352,7 +352,7 @@ async def test_invalid_anti_entropy_response_is_logged(caplog):
 
 
 async def test_flapping_member_is_logged_a_few_times_and_summarized(caplog, monkeypatch):
-    monkeypatch.setattr("gossip.agent.log.rate_limit.PERIOD", 0.5)
+    monkeypatch.setattr("gossip.serving.log.rate_limit.PERIOD", 0.5)
     caplog.set_level(logging.INFO)
     async with running("a", "127.1.20.90") as a:
         for round_ in range(100):

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from gossip.agent.config.endpoint import (
+from gossip.serving.endpoint import (
     Endpoint,
     Seed,
     parse_endpoint,

@@ -17,9 +17,9 @@ from gossip.agent.event_handlers.schedule import MAX_QUEUED_EVENTS
 from gossip.agent.event_handlers.scripts import EventScripts
 from gossip.agent.event_handlers.specification import parse_handlers
 from gossip.errors import ConfigError, LocalProtocolError, RemoteProtocolError
-from gossip.original_environment import HIDDEN_PREFIX
 from gossip.serf.effects import UserEventReceived
 from gossip.serf.queries import IncomingQuery
+from gossip.system.original_environment import HIDDEN_PREFIX
 from gossip.wire.serf_messages import UserEvent
 from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.real_serf_harness import serf, serf_agent

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from gossip.agent.log.members import MemberEventLog
+from gossip.agent.node.event_log import MemberEventLog
 from gossip.serf.effects import MemberFailed, QueueDeep
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence, ProbeRecord

@@ -13,12 +13,12 @@ import trio
 
 from gossip.agent.ipc import commands as ipc_commands
 from gossip.agent.ipc import connection as ipc_connection
-from gossip.agent.ipc import listener as rpc_listener
 from gossip.agent.ipc import output as ipc_output
 from gossip.agent.ipc import server as ipc_server
 from gossip.agent.ipc.connection import AUTH_TIMEOUT, MAX_SUBSCRIPTIONS
 from gossip.agent.ipc.server import MAX_CONNECTIONS
 from gossip.agent.ipc.subscriptions import QUEUED_RECORDS
+from gossip.serving import listener as rpc_listener
 from tests.integration.agent.harness import declare_failed, eventually, ipc, join, running, statuses, where
 from tests.support.waiting import TIMEOUT
 

@@ -9,10 +9,10 @@ import trio
 
 from gossip.agent.ipc.output import Output
 from gossip.agent.ipc.subscriptions import QUEUED_RECORDS, EventStream, Monitor, Subscription
-from gossip.agent.log.handlers import LogRing
 from gossip.ipc.bodies import LogLine
 from gossip.ipc.events import EventFilter
 from gossip.ipc.protocol import encode_record
+from gossip.serving.log.handlers import LogRing
 
 
 async def pumped(subscription):

@@ -1,6 +1,6 @@
 """The per-period budget for log lines about members."""
 
-from gossip.agent.log.rate_limit import LINES_PER_KIND, LINES_PER_MEMBER, PERIOD, LineBudget, Withheld
+from gossip.serving.log.rate_limit import LINES_PER_KIND, LINES_PER_MEMBER, PERIOD, LineBudget, Withheld
 
 
 def admitted(budget, lines, kind="member failed", member="web-1"):

@@ -8,7 +8,7 @@ import warnings
 
 import pytest
 
-from gossip.agent.log.handlers import (
+from gossip.serving.log.handlers import (
     LEVELS,
     MAX_TEXT,
     MAX_TRACEBACK,
@@ -21,7 +21,7 @@ from gossip.agent.log.handlers import (
     level_name,
     logging_to_stderr,
 )
-from gossip.agent.log.rate_limit import MAX_RATE_LIMIT_KEYS, MIN_LOG_INTERVAL, LogRateLimiter
+from gossip.serving.log.rate_limit import MAX_RATE_LIMIT_KEYS, MIN_LOG_INTERVAL, LogRateLimiter
 from gossip.settings.duration import Seconds
 
 log = logging.getLogger("gossip.agent")

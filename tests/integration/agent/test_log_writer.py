@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from gossip.agent.log import writer as log_writer
-from gossip.agent.log.writer import MAX_QUEUED_BYTES, LineWriter
 from gossip.ipc.client import Client
+from gossip.serving.log import writer as log_writer
+from gossip.serving.log.writer import MAX_QUEUED_BYTES, LineWriter
 from tests.support.agents import free_block
 from tests.support.waiting import TIMEOUT, eventually
 

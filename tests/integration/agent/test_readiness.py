@@ -6,8 +6,8 @@ import socket
 
 import pytest
 
-from gossip.agent.readiness import STOPPING, announce_ready, check_ready_fd, notify
 from gossip.errors import ConfigError
+from gossip.serving.readiness import STOPPING, announce_ready, check_ready_fd, notify
 
 
 def test_readiness_writes_a_newline_and_closes_the_descriptor():

@@ -8,8 +8,8 @@ import threading
 import pytest
 import trio
 
-from gossip.agent.node import resolve as resolve_module
-from gossip.agent.node.resolve import MAX_ADDRESSES_PER_NAME, MAX_LOOKUPS, SeedResolver, resolve
+from gossip.serving import resolve as resolve_module
+from gossip.serving.resolve import MAX_ADDRESSES_PER_NAME, MAX_LOOKUPS, SeedResolver, resolve
 from gossip.wire.address import Address
 
 
@@ -51,7 +51,7 @@ def stuck(names, monkeypatch):
 
 def test_ascii_host_name_does_not_load_the_idna_codec():
     script = (
-        "import sys, trio; from gossip.agent.node.resolve import resolve\n"
+        "import sys, trio; from gossip.serving.resolve import resolve\n"
         "assert trio.run(resolve, 'localhost', 5)\n"
         "print('encodings.idna' in sys.modules)"
     )

@@ -7,10 +7,10 @@ import stat
 import pytest
 import trio
 
-from gossip.agent.config.endpoint import Endpoint
-from gossip.agent.ipc import listener as rpc_listener
-from gossip.agent.ipc.listener import open_rpc_listener
 from gossip.errors import ConfigError, StartError
+from gossip.serving import listener as rpc_listener
+from gossip.serving.endpoint import Endpoint
+from gossip.serving.listener import open_rpc_listener
 
 
 async def test_tcp_listener_binds_a_free_port_and_accepts_clients():

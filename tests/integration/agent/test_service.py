@@ -14,7 +14,6 @@ import trio
 
 from gossip.agent import service, startup, supervise
 from gossip.agent.config.settings import LEAVE_TIMEOUT, AgentConfig
-from gossip.agent.log.exceptions import BugReporter
 from gossip.agent.node import join as joining
 from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
 from gossip.agent.tasks import signals
@@ -22,6 +21,7 @@ from gossip.errors import ConfigError, StartError
 from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import QueryRequest
+from gossip.serving.log.exceptions import BugReporter
 from tests.integration.agent.harness import eventually, join, running, statuses, where
 from tests.support.waiting import TIMEOUT
 

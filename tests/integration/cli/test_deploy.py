@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from gossip.cli.service_probe import listening_sockets, probe
+from gossip.deploy_host.service_probe import listening_sockets, probe
 from gossip.drain import hold_query
 from gossip.drain.hold_query import Report, Verdict
 from gossip.drain.protocol import TAG, VERSION

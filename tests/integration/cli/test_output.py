@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.cli.output import columns, show_json, show_table, wants_table
-from gossip.escape import one_line, printable
+from gossip.text.escape import one_line, printable
 
 ANY_TEXT = st.text(alphabet=st.characters())  # surrogates too
 

@@ -9,7 +9,8 @@ from contextlib import suppress
 
 import pytest
 
-from gossip.cli.confirmation_file import (
+from gossip.deploy.ready import Confirmation, Probe
+from gossip.deploy_host.confirmation_file import (
     REJECTION_TIME,
     Rejection,
     confirmation_path,
@@ -17,10 +18,9 @@ from gossip.cli.confirmation_file import (
     load_verdict,
     save_verdict,
 )
-from gossip.cli.http_check import MAX_HEAD_BYTES, CheckRequest
-from gossip.cli.repeated_ready import repeat_check
-from gossip.cli.service_probe import probe
-from gossip.deploy.ready import Confirmation, Probe
+from gossip.deploy_host.repeated_ready import repeat_check
+from gossip.deploy_host.service_probe import probe
+from gossip.system.http_check import MAX_HEAD_BYTES, CheckRequest
 from tests.support.paths import ROOT
 
 ARGUMENTS = ["ready", "--remember", "--soak", "10s", "--check", "/health"]

@@ -15,7 +15,7 @@ import trio.testing
 import gossip
 from gossip.agent import events as events_module
 from gossip.agent import service
-from gossip.agent.log.handlers import Logfmt
+from gossip.serving.log.handlers import Logfmt
 from tests.integration.agent.harness import eventually
 from tests.integration.agent.keys_harness import OLD
 from tests.integration.library.harness import DEAD_SEED, address, names, settings

@@ -63,7 +63,7 @@ def test_seed_is_contacted_while_another_lookup_hangs(net, tmp_path):
     seed.forbid("-p", "udp", "--dport", "53")
     *mounts, python, _, _ = Names(tmp_path, server=seed.host).starter
     without_timeout = (
-        "from gossip.agent.node import resolve; from gossip.cli.main import main; "
+        "from gossip.serving import resolve; from gossip.cli.main import main; "
         "resolve.RESOLVE_TIMEOUT = 3600; main()"
     )
     starter = (*mounts, python, "-c", without_timeout)

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from gossip.original_environment import LAUNCHER_VARIABLE
 from gossip.run.init import DEFAULT_KILL_TIMEOUT, read_kill_timeout
 from gossip.run.parent import MAX_WAIT
 from gossip.run.process_table import is_running
+from gossip.system.original_environment import LAUNCHER_VARIABLE
 from tests.integration.run.harness import INIT, RUN
 from tests.support.waiting import eventually
 

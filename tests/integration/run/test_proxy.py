@@ -22,7 +22,8 @@ def impatient(tmp_path):
 
     def shorten(parent):
         (tmp_path / "sitecustomize.py").write_text(
-            "import gossip.cli.application_port as port, gossip.cli.supervised_agent as agent\n"
+            "import gossip.agent.supervised.application_port as port\n"
+            "import gossip.agent.supervised.start as agent\n"
             "import gossip.run.supervisor as supervisor\n"
             "port.OTHER_AGENT_TIME, port.ACCEPT_TIMEOUT = 0, 0.2\n"
             "agent.CLOSED_WARN_AFTER, supervisor.SURVIVAL_TIME = 2, 0\n"

@@ -12,8 +12,8 @@ import termios
 
 import pytest
 
-from gossip.original_environment import HIDDEN_PREFIX
 from gossip.run.process_table import read_processes
+from gossip.system.original_environment import HIDDEN_PREFIX
 from tests.integration.run.harness import RUN, TIMEOUT
 from tests.support.paths import ROOT
 from tests.support.waiting import eventually
@@ -138,10 +138,12 @@ sys.exit(main())"""
         "gossip._lazy",
         "gossip.cli",
         "gossip.cli.main",
-        "gossip.escape",
-        "gossip.original_environment",
         "gossip.run",
         "gossip.run.command",
-        "gossip.run.signals",
         "gossip.run.spawn",
+        "gossip.system",
+        "gossip.system.original_environment",
+        "gossip.system.signals",
+        "gossip.text",
+        "gossip.text.escape",
     ]

@@ -1,7 +1,7 @@
 """When a command stops waiting for a load balancer that has gone."""
 
-from gossip.cli.deploy_host import run_blocking
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers
+from gossip.deploy_host.real_host import run_blocking
 from tests.unit.deploy.virtual_host import VirtualHost
 
 

@@ -5,10 +5,10 @@ import signal
 import pytest
 from msgspec.structs import replace
 
-from gossip.cli.deploy_host import SIGNALS, RealHost
 from gossip.deploy.deploy import deploy
 from gossip.deploy.outcome import Result
 from gossip.deploy.steps import YIELD_AFTER
+from gossip.deploy_host.real_host import SIGNALS, RealHost
 from gossip.drain.hold_query import Counters, Question, Report, Verdict
 from gossip.drain.holds import Kind
 from gossip.drain.releases import releases_in

@@ -1,9 +1,9 @@
 """A `DeployHost` on a virtual clock, whose load balancers respond as the test says."""
 
-from gossip.cli.deploy_host import run_blocking
 from gossip.deploy.deploy import deploy
 from gossip.deploy.host import AgentLostError, ClusterView, MemberView, ProbeResult
 from gossip.deploy.outcome import Options
+from gossip.deploy_host.real_host import run_blocking
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds

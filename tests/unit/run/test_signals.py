@@ -4,7 +4,7 @@ from signal import SIGWINCH
 
 import pytest
 
-from gossip.run.signals import exit_code_of, signal_number
+from gossip.system.signals import exit_code_of, signal_number
 
 
 @pytest.mark.parametrize("text", ["WINCH", "SIGWINCH", " sigwinch ", str(int(SIGWINCH))])

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossip.agent.config.sources import load_config
 from gossip.errors import ConfigError
 from gossip.settings.lenient import bare
-from gossip.toml_writer import toml_text
+from gossip.text.toml_writer import toml_text
 from lb.settings.loader import load_lb_config
 
 AGENT = {

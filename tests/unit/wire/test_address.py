@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.errors import RemoteProtocolError
-from gossip.host_port import MAX_PORT
+from gossip.text.host_port import MAX_PORT
 from gossip.wire.address import (
     ADDRESS_CACHE_SIZE,
     Address,

@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.drain.protocol import out_name
+from gossip.drain.weights import Weight, advertised_weights
 from gossip.serf.tags import encode_tags
-from gossip.weights import Weight, advertised_weights
 
 
 def servers(service, count, since="2026"):

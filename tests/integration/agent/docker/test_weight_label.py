@@ -7,7 +7,7 @@ from gossip.agent.agent import Extension
 from gossip.agent.docker.announcer import Announcer
 from gossip.agent.docker.containers import ContainerServer
 from gossip.agent.docker.labels import LabelError, label_weight
-from gossip.weights import Weight, advertised_weights
+from gossip.drain.weights import Weight, advertised_weights
 from tests.integration.agent.docker.recorded import CONTAINERS, details
 from tests.integration.agent.harness import eventually, running
 

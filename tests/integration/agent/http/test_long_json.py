@@ -5,8 +5,8 @@ import json
 import pytest
 import trio.testing
 
-from gossip.agent.batches import BATCH_SIZE
-from gossip.agent.http.message import encode_json
+from gossip.serving.batches import BATCH_SIZE
+from gossip.serving.http_message import encode_json
 
 pytestmark = pytest.mark.trio
 

@@ -3,8 +3,8 @@
 import re
 from itertools import product
 
-from gossip.agent.http.exposition import Family, expose
 from gossip.agent.http.metrics import checksum
+from gossip.serving.exposition import Family, expose
 from tests.integration.agent.harness import declare_failed, eventually, join, running
 from tests.integration.agent.http.web import ask
 from tests.support.paths import ROOT

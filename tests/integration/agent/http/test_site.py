@@ -141,7 +141,7 @@ async def test_idle_clients_are_evicted_for_an_active_one():
 
 
 def test_http_modules_are_not_imported_without_the_setting():
-    script = "import sys, gossip.agent.service; print([m for m in sys.modules if 'agent.http' in m])"
+    script = "import sys, gossip.agent.service; print([m for m in sys.modules if '.http' in m])"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
     assert done.stdout == "[]\n"
 

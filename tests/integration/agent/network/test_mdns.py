@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.log.rate_limit import LogRateLimiter
 from gossip.agent.tasks.mdns import _join, _open
 from gossip.errors import StartError
+from gossip.serving.log.rate_limit import LogRateLimiter
 from tests.integration.agent.harness import eventually, join, statuses
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
 

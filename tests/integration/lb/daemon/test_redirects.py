@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from gossip.agent.listening import listening
 from gossip.agent.service import open_agent
+from gossip.serving.listening import listening
 from lb.certificates import peers
 from lb.certificates.automatic.scheduler import DAY, Failure, Record
 from lb.certificates.automatic.storage import Storage

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from gossip.backoff import Backoff
+from gossip.system.backoff import Backoff
 from lb.policy.view import CheckState, ServerName
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
 from tests.integration.lb.log_events import logged, messages

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gossip.drain.weights import Weight
 from gossip.serf.members import MemberStatus
-from gossip.weights import Weight
 from lb.policy.plan import INVALID_WEIGHT, MemberFact, PlanConfig, Rejection, RejectionKind, plan_members
 from lb.policy.shares import haproxy_weights
 

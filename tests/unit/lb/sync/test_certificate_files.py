@@ -1,6 +1,6 @@
 """The digest that decides whether HAProxy must reload its certificates."""
 
-from gossip.safe_read import MAX_FILE_BYTES
+from gossip.system.safe_read import MAX_FILE_BYTES
 from lb.haproxy.sync.certificate_files import _digest
 from lb.system.file_watch import stamps_of
 

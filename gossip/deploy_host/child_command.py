@@ -19,10 +19,10 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 
-from gossip.backoff import Backoff
 from gossip.errors import os_reason
-from gossip.original_environment import current_environment
-from gossip.run.signals import exit_code_of
+from gossip.system.backoff import Backoff
+from gossip.system.original_environment import current_environment
+from gossip.system.signals import exit_code_of
 
 DEPLOY_VARIABLE = "INSIDE_GOSSIP_DEPLOY"
 """The environment variable that gives the command the ID of its deploy."""

@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Callable
 
-from gossip.agent.log.rate_limit import LineBudget, LogRateLimiter
 from gossip.serf.effects import (
     MemberEvent,
     MemberFailed,
@@ -20,6 +19,7 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import SerfMember
+from gossip.serving.log.rate_limit import LineBudget, LogRateLimiter
 from gossip.swim.effects import MessageRejected, NameConflict
 from gossip.swim.evidence import Evidence
 from gossip.wire.address import Address

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING
 import trio
 from msgspec.structs import replace
 
-from gossip.agent.http.message import Handler, Request, Response, Routes, error_response
-from gossip.agent.ipc.listener import RpcListener, serve_clients
-from gossip.agent.log.rate_limit import LogRateLimiter
-from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot
+from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot
+from gossip.serving.http_message import Handler, Request, Response, Routes, error_response
+from gossip.serving.listener import RpcListener, serve_clients
+from gossip.serving.log.rate_limit import LogRateLimiter
 
 if TYPE_CHECKING:
     import h11

@@ -20,12 +20,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.cli.service_probe import listeners, probe
+from gossip.deploy_host.service_probe import listeners, probe
 from gossip.drain.targets import Endpoint
-from gossip.host_port import host_port
-from gossip.phrases import listed
 from gossip.run.process_table import may_own_socket
-from gossip.tcp_listeners import all_listeners
+from gossip.system.tcp_listeners import all_listeners
+from gossip.text.host_port import host_port
+from gossip.text.phrases import listed
 
 OTHER_AGENT_TIME = 3.0
 """Seconds in which the agent of a port's owner starts. That agent polls its port at least once a second."""

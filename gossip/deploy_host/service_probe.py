@@ -5,12 +5,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address
 
-from gossip.cli.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
-from gossip.host_port import host_port
-from gossip.tcp_listeners import all_listeners
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
+from gossip.system.tcp_listeners import all_listeners
+from gossip.text.host_port import host_port
 
 
 def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own: bool = False) -> ProbeResult:

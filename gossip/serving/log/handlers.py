@@ -17,9 +17,9 @@ from functools import cache
 from types import TracebackType
 from typing import Self, TextIO
 
-from gossip.agent.log.writer import LineWriter
-from gossip.journald import DEBUG, ERROR, INFO, WARNING, is_journal, with_priority
+from gossip.serving.log.writer import LineWriter
 from gossip.settings.duration import Seconds
+from gossip.system.journald import DEBUG, ERROR, INFO, WARNING, is_journal, with_priority
 
 TRACE = 5
 LEVELS = {
@@ -159,7 +159,7 @@ class LogRing(logging.Handler):
 
 
 class StderrHandler(logging.Handler):
-    """Lines on stderr, written in a separate thread (`gossip.agent.log.writer`)."""
+    """Lines on stderr, written in a separate thread (`gossip.serving.log.writer`)."""
 
     def __init__(self, log_format: str, level: str, stream: TextIO | None = None) -> None:
         super().__init__(LEVELS[level])

@@ -1,7 +1,7 @@
 """Lets commands find out why the agent of ``gossip run`` has not opened its RPC port yet.
 
 The waiting agent responds on an abstract Unix socket, which needs no writable directory. The socket is for
-datagrams, because a listener would count as one of the application's (`gossip.cli.application_port`).
+datagrams, because a listener would count as one of the application's (`application_port`).
 """
 
 import os
@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from gossip.escape import one_line
+from gossip.text.escape import one_line
 
 RESPONSE_TIMEOUT = 3.0
 MAX_RESPONSE_BYTES = 1024

@@ -25,19 +25,19 @@ from gossip.agent.config.cross_checks import MAX_DNS_LABEL
 from gossip.agent.config.image_defaults import has_service
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import explained_config
-from gossip.agent.log.handlers import logging_to_stderr
 from gossip.agent.node.interfaces import UNSPECIFIED, interface_addresses
-from gossip.agent.readiness import check_ready_fd
 from gossip.agent.service import PROGRAM, main, refuse
-from gossip.cli.application_port import ApplicationPorts
-from gossip.cli.waiting_agent import responding
+from gossip.agent.supervised.application_port import ApplicationPorts
+from gossip.agent.supervised.waiting import responding
 from gossip.drain.holds import ROLE_PREFIX, Target
 from gossip.drain.protocol import ROLE
 from gossip.drain.targets import Endpoint, all_targets, endpoints
 from gossip.errors import ConfigError
-from gossip.host_port import parse_port
 from gossip.run import reports
+from gossip.serving.log.handlers import logging_to_stderr
+from gossip.serving.readiness import check_ready_fd
 from gossip.settings.duration import Seconds
+from gossip.text.host_port import parse_port
 
 PR_SET_PDEATHSIG = 1
 MIN_POLL_INTERVAL, MAX_POLL_INTERVAL = 0.025, 1.0

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from gossip.host_port import MAX_PORT, host_port, is_host, parse_port, split_host_port
+from gossip.text.host_port import MAX_PORT, host_port, is_host, parse_port, split_host_port
 
 GOSSIP_PORT = 7946
 RPC_PORT = 7373

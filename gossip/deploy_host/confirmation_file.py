@@ -7,10 +7,10 @@ from pathlib import Path
 
 import msgspec
 
-from gossip.atomic_file import replace_file
-from gossip.cli.repeated_ready import link_path, read_private, state_path
 from gossip.deploy.ready import Confirmation
-from gossip.runtime_directory import boot_id, make_private
+from gossip.deploy_host.repeated_ready import link_path, read_private, state_path
+from gossip.system.atomic_file import replace_file
+from gossip.system.runtime_directory import boot_id, make_private
 
 REJECTION_TIME = 300.0
 """Seconds for which a failed soak counts. That outlasts an orchestrator's retries, one of which may pass for
@@ -63,7 +63,7 @@ def save_verdict(path: Path, verdict: Confirmation | Rejection) -> None:
 
 
 def link_command_line(path: Path) -> None:
-    """Let `gossip.cli.repeated_ready` find the confirmation at `path` from this process's command line.
+    """Let `repeated_ready` find the confirmation at `path` from this process's command line.
 
     Often only the first check has ``--wait``, so the command line without that flag gets a link too.
     """

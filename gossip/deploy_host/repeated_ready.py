@@ -2,7 +2,7 @@
 
 Every container runs that check every few seconds, and imports would take nearly all of its time. After a
 success, the full command links a name for its exact arguments and variables to the saved confirmation
-(`gossip.cli.confirmation_file`). This module follows the link, and probes the services. It can only succeed.
+(`confirmation_file`). This module follows the link, and probes the services. It can only succeed.
 In every other case the full command runs, and explains the failure.
 """
 
@@ -11,9 +11,9 @@ import os
 import sys
 from zlib import crc32
 
-from gossip.cli.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
-from gossip.escape import one_line
-from gossip.runtime_directory import SHARED_MEMORY, boot_id, is_private
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
+from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private
+from gossip.text.escape import one_line
 
 MAX_BYTES = 65536
 

@@ -8,7 +8,7 @@ import logging
 
 import trio
 
-from gossip.agent.log.rate_limit import LogRateLimiter
+from gossip.serving.log.rate_limit import LogRateLimiter
 
 log = logging.getLogger("gossip.agent")
 

@@ -12,17 +12,17 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import TypeVar
 
-from gossip.cli import service_probe
-from gossip.cli.child_command import ChildCommand, is_output_closed
 from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
 from gossip.deploy.outcome import NOT_CONFIRMED
+from gossip.deploy_host import service_probe
+from gossip.deploy_host.child_command import ChildCommand, is_output_closed
 from gossip.drain.holds import owner_event
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
-from gossip.escape import one_line
 from gossip.ipc.client import Client, CommandRefusedError
 from gossip.ipc.query_bodies import SendQuery
-from gossip.run.signals import SIGNALLED
+from gossip.system.signals import SIGNALLED
+from gossip.text.escape import one_line
 from gossip.wire.address import unpack_address
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from msgspec import Struct
 
-from gossip.agent.batches import collect_in_batches
+from gossip.serving.batches import collect_in_batches
 
 JSON = "application/json"
 BINARY = "application/octet-stream"

@@ -14,9 +14,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from ipaddress import ip_address
 
-from gossip.host_port import MAX_PORT, host_port, parse_port, split_host_port
+from gossip.drain.weights import SEPARATOR, WHOLE_SERVICE, Weight, encode_weights, instance_of, parse_weight
 from gossip.settings.lenient import QUOTES, WHITESPACE, bare, check_quotes, quoted
-from gossip.weights import SEPARATOR, WHOLE_SERVICE, Weight, encode_weights, instance_of, parse_weight
+from gossip.text.host_port import MAX_PORT, host_port, parse_port, split_host_port
 
 SERVICE_NAME = re.compile(r"[A-Za-z0-9_.:-]+")
 """The characters that HAProxy permits in the name of a backend."""

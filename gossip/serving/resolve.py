@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import trio
 
-from gossip.agent.config.endpoint import parse_seed
+from gossip.serving.endpoint import parse_seed
 from gossip.wire.address import Address
 
 RESOLVE_TIMEOUT = 10.0

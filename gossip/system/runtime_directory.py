@@ -2,7 +2,7 @@
 
 import os
 
-from gossip.kernel_files import process_fields, read_file
+from gossip.system.kernel_files import process_fields, read_file
 
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 - see is_private
 """A directory that is writable even in a container with a read-only or empty root file system."""

@@ -11,12 +11,12 @@ from typing import NoReturn
 
 import trio
 
-from gossip.agent.close_on_fork import close_on_fork
-from gossip.agent.config.endpoint import Endpoint
-from gossip.agent.log.exceptions import BugReporter
-from gossip.agent.node.connection_limits import ConnectionLimits, ConnectionSlot, source_of
-from gossip.agent.node.resolve import resolve
 from gossip.errors import StartError, os_reason, path_error
+from gossip.serving.close_on_fork import close_on_fork
+from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot, source_of
+from gossip.serving.endpoint import Endpoint
+from gossip.serving.log.exceptions import BugReporter
+from gossip.serving.resolve import resolve
 
 BACKLOG = 64
 SOCKET_MODE = 0o600

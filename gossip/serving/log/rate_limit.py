@@ -10,7 +10,7 @@ Lines over the budget are counted and reported in one line at the end of the per
 
 from typing import NamedTuple
 
-from gossip.backoff import Backoff
+from gossip.system.backoff import Backoff
 
 PERIOD = 10.0
 """Seconds after which the `LineBudget` counts are reset."""

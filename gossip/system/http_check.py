@@ -2,7 +2,7 @@
 
 import _socket
 
-from gossip.host_port import host_port
+from gossip.text.host_port import host_port
 
 CONNECT_TIMEOUT = 1.0
 RESPONSE_TIMEOUT = 3.0

@@ -1,1 +1,0 @@
-"""The agent's logging: handlers, formats, rate limits, and the messages about members and bugs."""

@@ -1,0 +1,1 @@
+"""The agent under ``gossip run`` or ``init``. `gossip.run` is its parent process."""

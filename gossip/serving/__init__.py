@@ -1,0 +1,1 @@
+"""What the agent and the load balancer both need as Trio daemons: listeners, HTTP and logging."""

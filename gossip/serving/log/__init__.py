@@ -1,0 +1,1 @@
+"""Logging: handlers, formats, rate limits, and the messages about bugs."""

@@ -1,0 +1,1 @@
+"""Small helpers that format, parse and escape text. No I/O."""
