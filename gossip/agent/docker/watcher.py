@@ -37,7 +37,6 @@ from typing import TYPE_CHECKING
 import trio
 
 from gossip.agent.docker.client import EngineClient, EngineError, EngineEvents
-from gossip.agent.docker.connect import accepts_connections
 from gossip.agent.docker.containers import Container, Containers, ContainerServer
 from gossip.agent.docker.labels import (
     LabelError,
@@ -52,10 +51,15 @@ from gossip.agent.docker.sockets import first_existing, is_stale_mount
 from gossip.drain.weights import Weight
 from gossip.errors import StartError
 from gossip.serving.log.rate_limit import LogRateLimiter
+from gossip.text.host_port import split_host_port
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
 
+CONNECT_TIMEOUT = 1.0
+"""Seconds for one TCP probe. A container that has no health check is ready when such a probe succeeds."""
+PROXY_CLOSE_TIMEOUT = 0.1
+"""Seconds that a connection must stay open. Docker's proxy accepts it even if the container does not."""
 LOOPBACK = "127.0.0.1"
 RESYNC_INTERVAL = 5.0
 """Seconds between two comparisons with the engine's container list."""
@@ -346,3 +350,24 @@ def _is_overdue(container: Container, now: float) -> bool:
     if container.awaits_health_check and container.health_interval <= WARN_AFTER:
         waited -= container.health_interval  # with the default interval, the first check is due at 30 s
     return waited >= WARN_AFTER and (container.needs_probe or container.awaits_health_check)
+
+
+async def accepts_connections(address: str, local_hosts: Iterable[str]) -> bool:
+    """Return whether `address` accepts a connection. ``:PORT`` is tried at each of `local_hosts`."""
+    host, port = split_host_port(address) or ("", None)
+    for candidate in (host,) if host else local_hosts:
+        if await _stays_open(candidate, int(port or 0)):
+            return True
+    return False
+
+
+async def _stays_open(host: str, port: int) -> bool:
+    with trio.move_on_after(CONNECT_TIMEOUT):
+        try:
+            async with await trio.open_tcp_stream(host, port) as stream:
+                with trio.move_on_after(PROXY_CLOSE_TIMEOUT):
+                    return await stream.receive_some(1) != b""
+                return True
+        except (OSError, trio.BrokenResourceError):
+            return False
+    return False

@@ -9,21 +9,25 @@ an empty network namespace after its main container restarts.
 """
 
 import logging
+import socket
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Self
 
 import trio
 
 from gossip.agent.node.advertise import guess_address, is_ipv6, listens_on
 from gossip.agent.node.interfaces import UNSPECIFIED, Row, default_interface, interface_addresses
-from gossip.agent.tasks.address_events import AddressEvents
 from gossip.errors import StartError
 from gossip.wire.address import Address
 
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent
 
+SAFETY_INTERVAL = 30.0
+"""Maximum seconds of one wait. A sandbox may accept the subscription and never send a report."""
+_RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 log = logging.getLogger("gossip.agent")
 
 EXIT_MOVED = 3
@@ -127,3 +131,34 @@ class _WatchedAddress:
     def is_lost(self, missed: int) -> bool:
         """Return whether to give up after `missed` consecutive checks."""
         return not self.is_loopback and (not self.may_move or missed >= MAX_CHECKS_WITHOUT_ADDRESS)
+
+
+class AddressEvents:
+    """A subscription to the kernel's reports of address changes (rtnetlink(7)). It is a context manager."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+
+    def __enter__(self) -> Self:
+        try:
+            kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
+            self._socket = socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE)
+            self._socket.bind((0, _RTMGRP_LINK | _RTMGRP_IPV4_IFADDR | _RTMGRP_IPV6_IFADDR))
+        except OSError:
+            self.__exit__()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._socket is not None:
+            self._socket.close()
+        self._socket = None
+
+    async def wait(self) -> None:
+        """Wait until something may have changed since the last wait. Without netlink, return at once."""
+        if self._socket is None:
+            return
+        with trio.move_on_after(SAFETY_INTERVAL):
+            await trio.lowlevel.wait_readable(self._socket)
+        with suppress(OSError):  # the queue is empty, or it has overflowed
+            while self._socket.recv(1):  # this discards the rest of the report
+                pass

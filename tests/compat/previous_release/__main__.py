@@ -38,6 +38,9 @@ NOT_RUN = (
 UNSTABLE = ("tests/integration/lb/cli/test_drain.py::test_drain_persists_on_all_balancers_until_undrain",)
 """This test waits for one load balancer's health check, and then asserts the result of another's."""
 MOVED_MODULES = {
+    "gossip.agent.docker.tag_budget": "gossip.agent.docker.announcer",
+    "gossip.agent.http.api": "gossip.agent.http.app",
+    "gossip.agent.holds": "gossip.agent.tags",
     "gossip.agent.batches": "gossip.serving.batches",
     "gossip.agent.config.endpoint": "gossip.serving.endpoint",
     "gossip.agent.http.exposition": "gossip.serving.exposition",

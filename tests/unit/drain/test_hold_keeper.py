@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from gossip.agent.holds import HoldKeeper
 from gossip.agent.state.holds_file import restore_tags
+from gossip.agent.tags import HoldKeeper
 from gossip.drain.hold_watch import RESTART_GRACE, WATCH_INTERVAL
 from gossip.drain.holds import Kind, Phase, holds_in, owner_event, with_holds
 from tests.unit.deploy.virtual_host import WEB, hold

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
+from gossip.agent.docker.announcer import Allocation, allocate
 from gossip.agent.docker.containers import ContainerServer
-from gossip.agent.docker.tag_budget import Allocation, allocate
 from gossip.drain.protocol import out_name
 from gossip.drain.weights import Weight, advertised_weights
 from gossip.serf.tags import encode_tags

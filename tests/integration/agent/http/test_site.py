@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from gossip.agent.http import app
-from gossip.agent.http.api import Api
+from gossip.agent.http.app import Api
 from tests.integration.agent.harness import declare_failed, eventually, join, running
 from tests.integration.agent.http.web import ask, ask_json
 
