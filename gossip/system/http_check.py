@@ -1,4 +1,7 @@
-"""Sends the request of ``--check``. Importing `http.client` would cost more than the whole health check."""
+"""The HTTP client for health checks: those of ``--check``, and those that gossip-lb tries before HAProxy.
+
+Importing `http.client` would cost more than the whole health check.
+"""
 
 import _socket
 
@@ -7,12 +10,12 @@ from gossip.text.host_port import host_port
 CONNECT_TIMEOUT = 1.0
 RESPONSE_TIMEOUT = 3.0
 PASSING = range(200, 400)
-"""The status codes with which a check passes."""
+"""The status codes with which a check passes. HAProxy accepts the same by default."""
 MAX_HEAD_BYTES = 2**20
 READ_SIZE = 65536
 
 
-class CheckRequest:
+class ProbeRequest:
     """The request for `check`: a path, or an ``http://`` URL whose host replaces the Host header."""
 
     def __init__(self, endpoint: tuple[str, int], check: str, headers: dict[str, str]) -> None:
@@ -35,12 +38,15 @@ class CheckRequest:
         if any("\r" in line or "\n" in line for line in lines):
             raise ValueError("a header contains a line break")
         connection.settimeout(RESPONSE_TIMEOUT)
-        connection.sendall("\r\n".join([*lines, "", ""]).encode("latin-1"))
-        return _read_status(connection)
+        return request_status(connection, lines, "latin-1")
 
 
-def _read_status(connection: _socket.socket) -> int | None:
-    """Read until the headers of the final response end, so that the server can finish writing them."""
+def request_status(connection: _socket.socket, lines: list[str], encoding: str) -> int | None:
+    """Send the `lines` of a request. Return the response's status, or None if the response is not HTTP.
+
+    This reads until the headers of the final response end, so that the server can finish writing them.
+    """
+    connection.sendall("\r\n".join([*lines, "", ""]).encode(encoding))
     received = b""
     while len(received) < MAX_HEAD_BYTES:
         data = connection.recv(READ_SIZE)

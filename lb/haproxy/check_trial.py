@@ -1,10 +1,12 @@
 """Sends a backend's HTTP health check to its servers, to learn the result before HAProxy uses the check."""
 
-import http.client
+import socket
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from gossip.system.http_check import PASSING, request_status
+from gossip.text.host_port import parse_port, split_host_port
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 
 TRIAL_TIMEOUT = 2.0
@@ -34,19 +36,17 @@ def try_check(request: CheckRequest, addresses: Sequence[str]) -> list[int | Non
 
 def passes(status: int | None) -> bool:
     """Return whether HAProxy accepts a response with `status` by default."""
-    return status is not None and 200 <= status < 400
+    return status in PASSING
 
 
 def _try_server(request: CheckRequest, address: str) -> int | None:
     version = "HTTP/1.0" if request.host is None else "HTTP/1.1"
-    headers = "".join(f"{name}: {value}\r\n" for name, value in (*request.headers, ("Connection", "close")))
-    connection = http.client.HTTPConnection(address, timeout=TRIAL_TIMEOUT)
+    headers = [f"{name}: {value}" for name, value in (*request.headers, ("Connection", "close"))]
+    host, port = split_host_port(address) or (address, None)
     try:
-        connection.send(f"{request.method} {request.path} {version}\r\n{headers}\r\n".encode())
-        with http.client.HTTPResponse(connection.sock) as response:
-            response.begin()
-            return response.status
-    except (OSError, http.client.HTTPException):
+        with socket.create_connection((host, parse_port(port or "") or 80), TRIAL_TIMEOUT) as connection:
+            return request_status(
+                connection, [f"{request.method} {request.path} {version}", *headers], "utf-8"
+            )
+    except OSError:
         return None
-    finally:
-        connection.close()
