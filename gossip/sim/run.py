@@ -40,7 +40,7 @@ MAX_PROBLEMS = 10
 """Maximum number of problems that are listed when the nodes do not converge."""
 
 
-class Failure(Struct, frozen=True):
+class RunFailure(Struct, frozen=True):
     """The first invariant violation of a run."""
 
     rule: str
@@ -53,7 +53,7 @@ class Outcome(Struct, frozen=True):
 
     scenario: Scenario
     digest: str
-    failure: Failure | None
+    failure: RunFailure | None
     settled_after: float  # seconds from the end of the faults to convergence; -1 if the run failed
     ended: float  # simulated time in seconds
     packets: int
@@ -93,7 +93,7 @@ class ScenarioRun:
 
     def run(self) -> Outcome:
         """Run the scenario to its end, or to the first invariant violation."""
-        failure: Failure | None = None
+        failure: RunFailure | None = None
         settled_after = -1.0
         try:
             self.start()
@@ -102,10 +102,10 @@ class ScenarioRun:
             self.advance(self.scenario.duration)
             settled_after = self.settle()
         except InvariantViolationError as broken:
-            failure = Failure(broken.rule, broken.detail, broken.at)
+            failure = RunFailure(broken.rule, broken.detail, broken.at)
         except Exception:
             # An exception in the protocol code is a failure too, and must be reported together with its seed.
-            failure = Failure(NO_EXCEPTION, traceback.format_exc(), self.cluster.now)
+            failure = RunFailure(NO_EXCEPTION, traceback.format_exc(), self.cluster.now)
         return self.outcome(failure, settled_after)
 
     def start(self) -> None:
@@ -162,7 +162,7 @@ class ScenarioRun:
             cluster.run(cluster.now + STEP)
         return since - end
 
-    def outcome(self, failure: Failure | None, settled_after: float) -> Outcome:
+    def outcome(self, failure: RunFailure | None, settled_after: float) -> Outcome:
         """Return the result of the run so far."""
         trace = self.cluster.trace
         return Outcome(

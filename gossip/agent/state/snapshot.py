@@ -26,7 +26,7 @@ from gossip.agent.state.snapshot_format import (
     LEAVE,
     Clocks,
     NotASnapshotError,
-    Snapshot,
+    SnapshotContent,
     clock_records,
     gone_record,
     member_record,
@@ -90,7 +90,9 @@ log = logging.getLogger("gossip.agent")
 class SnapshotFile:
     """One agent's snapshot file. It is locked, so that a second agent cannot write to it."""
 
-    def __init__(self, path: Path, fd: int | None, snapshot: Snapshot, me: str, problem: str = "") -> None:
+    def __init__(
+        self, path: Path, fd: int | None, snapshot: SnapshotContent, me: str, problem: str = ""
+    ) -> None:
         """Continue `snapshot` in the locked file `fd`. `problem` says why it is not writable yet, if so."""
         self.snapshot = snapshot
         self._path = path

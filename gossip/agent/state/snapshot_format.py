@@ -44,7 +44,7 @@ class NotASnapshotError(GossipError):
     """The text is not a snapshot. The message shows what was found instead of a record."""
 
 
-class Snapshot(Struct, frozen=True, kw_only=True):
+class SnapshotContent(Struct, frozen=True, kw_only=True):
     """The content of a snapshot."""
 
     clocks: Clocks = (0, 0, 0)
@@ -67,7 +67,7 @@ class Snapshot(Struct, frozen=True, kw_only=True):
         )
 
 
-def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
+def read_snapshot(text: bytes, *, rejoin: bool) -> SnapshotContent:
     """Parse a snapshot. An incomplete last line, as left by a crash, is ignored.
 
     With `rejoin`, a ``leave`` record is ignored, so the records before it still apply.
@@ -86,7 +86,7 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> Snapshot:
     # A truncated snapshot may consist of one comment. Several comments indicate another kind of file.
     if not reader.records and reader.comments > 1 and not rest.startswith(_KINDS):
         raise NotASnapshotError("it contains only comments")
-    return Snapshot(
+    return SnapshotContent(
         clocks=(reader.clocks[CLOCK], reader.clocks[EVENT_CLOCK], reader.clocks[QUERY_CLOCK]),
         alive=tuple(KnownPeer(name, where) for name, where in reader.alive.items()),
         failed=tuple(KnownPeer(name, where) for name, where in reader.failed.items()),

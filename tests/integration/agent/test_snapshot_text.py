@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from gossip.agent.state.snapshot_format import (
     LEAVE,
     NotASnapshotError,
-    Snapshot,
+    SnapshotContent,
     clock_records,
     gone_record,
     member_record,
@@ -57,7 +57,7 @@ rows = st.dictionaries(names, st.tuples(addresses, statuses), max_size=6).map(
 )
 
 
-def read(text: bytes, *, rejoin: bool = False) -> Snapshot:
+def read(text: bytes, *, rejoin: bool = False) -> SnapshotContent:
     return read_snapshot(text, rejoin=rejoin)
 
 
@@ -76,12 +76,12 @@ def test_serfs_lines_are_read():
 
 
 def test_an_empty_file_is_a_first_start():
-    assert read(b"") == Snapshot()
+    assert read(b"") == SnapshotContent()
 
 
 def test_leave_discards_earlier_records():
     snapshot = read(SERFS + b"leave\nclock: 11\n")
-    assert snapshot == Snapshot(clocks=(11, 0, 0), has_left=True, length=len(SERFS) + 16)
+    assert snapshot == SnapshotContent(clocks=(11, 0, 0), has_left=True, length=len(SERFS) + 16)
 
 
 def test_leave_is_ignored_with_rejoin():
@@ -222,7 +222,7 @@ def test_arbitrary_bytes_raise_only_not_a_snapshot_error(text, rejoin):
 def test_trailing_zeros_from_a_crash_are_ignored():
     snapshot = read(SERFS + b"clo" + bytes(100))
     assert snapshot.length == len(SERFS)
-    assert read(bytes(4096)) == Snapshot()
+    assert read(bytes(4096)) == SnapshotContent()
 
 
 @pytest.mark.parametrize(
