@@ -43,7 +43,7 @@ class StoppableAgent:
         command(self.node, 0.0)
         self.moves.append(self.node.members()[0].alive.addr)
 
-    def stop(self, exit_code):
+    def abort(self, _reason, exit_code):
         self.exit_code = exit_code
 
 
