@@ -138,6 +138,10 @@ class HAProxyBalancer:
         await self._target.haproxy.runtime.set_health(marked, "up")
         return marked
 
+    async def set_by_operator(self) -> Container[ServerName]:
+        """Return the servers that an operator has drained or disabled in HAProxy itself."""
+        return await self._target.admin_states.set_by_operator()
+
     @property
     def error_rates(self) -> ErrorRates:
         """The responses that clients have received."""

@@ -39,6 +39,10 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
         """Return whether `server` is known to fail requests, whatever its health check reports."""
         return any(each.cause.urgency is Urgency.FAULT for each in self.exclusions(server))
 
+    def has_other_cause(self, server: ServerKey, cause: Cause) -> bool:
+        """Return whether a cause other than `cause` applies to `server`."""
+        return any(each.cause is not cause for each in self.exclusions(server))
+
     @property
     def drained_members(self) -> frozenset[str]:
         """The members that an operator has drained with ``gossip-lb drain``. They may have no server."""

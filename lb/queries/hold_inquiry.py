@@ -226,8 +226,9 @@ class HoldInquiry:
             others = (hold for host in hosts if host.name != self.member for hold in host.holds)
             return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
         waiting = backends & decisions.config.waits.keys()
-        is_only_host = any(not _has_other_server(backend, servers, snapshot) for backend in waiting)
-        if report.verdict is Verdict.YES and is_only_host:
+        if report.verdict is Verdict.YES and any(
+            _is_emptied(each, servers, views, decisions) for each in waiting
+        ):
             report = Report(Verdict.ONLY)  # so that the host serves again if its deploy is slow, or fails
         if report.verdict.is_final:
             self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
@@ -322,12 +323,23 @@ def _servers_report(backend: str, views: Servers) -> Report:
 
 def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) -> bool:
     """Return whether `backend` has a server that could replace the `held` ones, healthy or not."""
-    planned = (each for each in snapshot.decisions.plan.servers if each.backend == backend)
-    if any(each.weight for each in planned if each not in held):
+    if _has_other_planned_server(backend, held, snapshot.decisions):
         return True
     # After a reboot, the server of a failed deploy is not configured until it is repaired.
     others = (host for host in snapshot.backend(backend).hosts.values() if host.name != held[0].member)
     return any(host.is_present and host.failed_holds for host in others)
+
+
+def _has_other_planned_server(backend: str, held: Sequence[Server], decisions: PolicySnapshot) -> bool:
+    planned = (each for each in decisions.plan.servers if each.backend == backend)
+    return any(each.weight for each in planned if each not in held)
+
+
+def _is_emptied(backend: str, drained: Sequence[Server], views: Servers, decisions: PolicySnapshot) -> bool:
+    """Return whether `backend` has no server besides the `drained` ones, not even one of the operator's."""
+    if any(view.is_usable for name, view in views.items() if name.backend == backend):
+        return False
+    return not _has_other_planned_server(backend, drained, decisions)
 
 
 def legacy_request(payload: bytes) -> HoldRequest:

@@ -6,6 +6,8 @@ import pytest
 import trio
 
 from gossip.system.backoff import Backoff
+from lb.haproxy.api.servers_state import AdminState
+from lb.policy.rotation import Cause
 from lb.policy.view import CheckState, ServerName
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
 from tests.integration.lb.log_events import logged, messages
@@ -120,3 +122,29 @@ async def test_the_last_server_is_kept_with_one_warning_while_its_checks_time_ou
         checks_so_far = gate.requests
         await poll_until(lambda: gate.requests >= checks_so_far + 3)
     assert [record.backend for record in logged(caplog, "lb.busy")] == ["web"]
+
+
+@pytest.mark.parametrize("is_drained_by_operator", [False, True])
+async def test_the_drain_of_an_unverified_server_ends_with_gossip_lb_unless_it_has_another_cause(
+    site, monkeypatch, is_drained_by_operator
+):
+    def is_unverified() -> bool:
+        return Cause.UNVERIFIED in controller.decisions.draining.values()
+
+    async def is_set_to_drain() -> bool:
+        return (await scene.haproxy.runtime.table()).states[ServerName("web", "a")] is AdminState.DRAIN
+
+    monkeypatch.setattr("lb.daemon.watchdog_process.WATCHDOG_TIMEOUT", TIMEOUT)
+    settings = {"start_haproxy": False, "wait_for_server": "1m", "health_check_interval": "100ms"}
+    async with site.running(site.content({})):
+        async with balancing(site, **settings) as scene:
+            controller = scene.balancer._core.controller
+            async with web_servers("a") as ports:
+                await scene.join_server("a", ports["a"])
+                await scene.runs("a")
+                if is_drained_by_operator:
+                    controller.drain({"a": 1})
+                scene.crash("a")
+            await eventually_async(is_unverified)
+            await eventually_async(is_set_to_drain)
+        assert await is_set_to_drain() is is_drained_by_operator

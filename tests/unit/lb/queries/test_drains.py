@@ -119,6 +119,24 @@ def test_a_failed_host_without_a_configured_server_still_counts_as_a_host_of_its
     assert balancer.drain("a").verdict is Verdict.ONLY
 
 
+@pytest.mark.parametrize(
+    ("count", "others", "waits", "verdict"),
+    [
+        pytest.param(1, {}, "web", Verdict.ONLY, id="only host"),
+        pytest.param(1, {"static": UP}, "web", Verdict.YES, id="server of the operator"),
+        pytest.param(2, {"b": DOWN}, "web", Verdict.YES, id="second host"),
+        pytest.param(1, {}, "api", Verdict.YES, id="no wait"),
+    ],
+)
+def test_the_only_host_of_a_backend_that_waits_may_serve_again_during_its_deploy(
+    count, others, waits, verdict
+):
+    balancer = draining(count, waits={waits: 10.0})
+    for name, view in ({"a": MAINTENANCE} | others).items():
+        balancer.show(name, view)
+    assert balancer.drain("a").verdict is verdict
+
+
 def test_a_running_deploy_is_confirmed_only_once_its_server_cannot_be_a_last_server():
     balancer = draining(1, Phase.RUNNING)
     assert balancer.drain("a").verdict is Verdict.PENDING
