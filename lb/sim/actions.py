@@ -18,7 +18,7 @@ from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import NO_HOST
 from lb.sim.balancer import Leave
 from lb.sim.containers import start_container, stop_container
-from lb.sim.roles import POOL, UNLABELLED, is_balancer
+from lb.sim.roles import POOL, POOLS, UNLABELLED, is_balancer
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
     from gossip.sim.host import Host
+    from gossip.wire.address import Address
     from lb.sim.balancer import SimulatedBalancer
     from lb.sim.servers import Servers
 
@@ -52,6 +53,7 @@ class SiteActions:
         self._balancers = balancers
         self._leaves: dict[str, Leave] = {}
         self._waiting: dict[str, list[Script]] = {}
+        self._addresses: dict[str, Address] = {}  # where each host was when its agent last stopped
         self._commands: dict[str, Callable[..., Script]] = {
             "restart": self._restart,
             "restart-agent": self._restart_agent,
@@ -62,6 +64,7 @@ class SiteActions:
             "upgrade": partial(self._for_each_host, self._restart_agent),
             "replace": self._replace,
             "succeed": self._succeed,
+            "take-over": self._take_over,
             "port": self._change_port,
             "switch": self._switch_application,
             "reuse": self._reuse_address,
@@ -98,6 +101,7 @@ class SiteActions:
     def stopped(self, host: Host) -> None:
         """Resume the scripts that were waiting for the agent of `host` to stop."""
         self._leaves.pop(host.name, None)
+        self._addresses[host.name] = host.address
         for script in self._waiting.pop(host.name, ()):
             self._cluster.schedule.at(self._cluster.now, partial(self._resume, script))
 
@@ -171,7 +175,26 @@ class SiteActions:
         address = self._host(other).address if other else None
         if address is not None and self._cluster.driver.at[address].node is not None:
             address = None
-        new = self._cluster.add(successor, tags=old.tags, address=address)
+        self._start_new(successor, old.tags, address)
+
+    def _take_over(self, name: str, other: str, new_name: str, late: str) -> Script:
+        """Start the application of a stopped host at the former address of `other`, and its agent later."""
+        old, address = self._host(name), self._addresses.get(other)
+        machine = self._cluster.driver.at[address] if address else None
+        if machine is None or old.node or machine.node or self._servers.runs(machine):
+            return
+        machine.is_off = False
+        self._servers.listen(machine, service=old.tags.get(POOL, POOLS[0]))
+        for process in self._servers.ports_of(machine).values():
+            process.owner = new_name
+        yield float(late)
+        if new_name == name:
+            self._cluster.move(old, address=address)
+        else:
+            self._start_new(new_name, old.tags, address)
+
+    def _start_new(self, name: str, tags: Mapping[str, str], address: Address | None) -> None:
+        new = self._cluster.add(name, tags=tags, address=address)
         self._cluster.set_seeds(new, self._balancers)
         self._cluster.boot(new)
         self._cluster.rejoin(new)

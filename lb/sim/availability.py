@@ -7,6 +7,7 @@ A server *could answer* if all of these are true:
 - The load balancer knows about it: its member is alive, or it is configured, or it is the backend's last
   server. Being drained does not matter, unless gossip-lb is not running, because nothing can end a drain
   then.
+- With ``wait_for_server``: its member is not leaving. Without an agent, it has also passed its health check.
 
 When a server dies without warning, the servers that were out of rotation get `FAILOVER_TIME` to take over. A
 server that the load balancer has released as drained gets no such allowance. Another server must be serving

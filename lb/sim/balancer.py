@@ -18,11 +18,15 @@ from math import inf
 from random import Random
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from gossip.drain.holds import holds_in
 from gossip.drain.protocol import CUT, DRAIN, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery
+from gossip.settings.duration import parse_duration
 from gossip.sim.driver import TIME_TOLERANCE
+from gossip.sim.errors import InvariantViolationError
 from gossip.sim.host import PauseMode
 from lb.policy.health import Health
 from lb.policy.holds import HeldServers
@@ -38,10 +42,10 @@ from lb.sim.clients import Clients
 from lb.sim.haproxy import SimulatedHAProxy
 from lb.sim.history import MemberProcess, SwapHistory
 from lb.sim.responder import SimulatedResponder
-from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, is_container_host
+from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, WAIT_FOR_SERVER, is_container_host
 from lb.sim.routing import RoutingCheck
 from lb.sim.servers import ServerProcess, Servers
-from lb.sim.traffic_monitor import TrafficMonitor
+from lb.sim.traffic_monitor import IDLE_INTERVAL, TrafficMonitor
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -54,7 +58,7 @@ if TYPE_CHECKING:
     from lb.policy.plan import MappedName, Rejection, Server
     from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
-    from lb.sim.haproxy import SimulatedRequest
+    from lb.sim.haproxy import SimulatedRequest, WorkerServer
     from lb.sim.servers import SocketAddress
 
 PLAN = PlanConfig(backends=(*POOLS, *CONTAINER_POOLS), backend_tag=POOL)
@@ -96,7 +100,7 @@ class SimulatedBalancer:
         log: deque[str],
     ) -> None:
         self.history = SwapHistory()
-        self.ejections = 0
+        self.ejections = self.waited = 0
         self.reconciler: Reconciler | None = None  # None while its process is down
         self.drained: Mapping[str, int] = {}  # member -> when an operator drained it
         self._cluster = cluster
@@ -114,13 +118,17 @@ class SimulatedBalancer:
         self._responder: SimulatedResponder | None = None
         seed = f"{cluster.seed}/{host.name}"
         schedule = cluster.schedule
-        self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), partial(servers.connect, host))
+        wait = parse_duration(host.tags.get(WAIT_FOR_SERVER, "0s"))
+        self._plan_config = replace(PLAN, waits=dict.fromkeys(PLAN.backends, wait)) if wait else PLAN
+        connect = partial(servers.connect, host)
+        self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), connect, wait)
+        self.haproxy.on_waited = self._check_waited
         self.haproxy.on_worker = self._on_new_worker
         checks = {
             pool: AvailabilityCheck(host.name, partial(self._available_servers, pool))
             for pool in PLAN.backends
         }
-        self._routing = RoutingCheck(PLAN)
+        self._routing = RoutingCheck(self._plan_config)
         self.clients = Clients(seed, schedule, self.haproxy.send, checks, self._is_misrouted, log)
         self.clients.has_sessions = TAG in host.tags
         self.clients.start()
@@ -130,13 +138,15 @@ class SimulatedBalancer:
         assert host.node is not None, "a balancer without an agent"
         self._host = host
         self._clock = -inf
-        self.reconciler = Reconciler(ServerSet(self._config), PLAN, _ignore)
+        self.reconciler = Reconciler(ServerSet(self._config), self._plan_config, _ignore)
         self.reconciler.exclude(Cause.OPERATOR_DRAIN, self.drained.items())
         now = self._local_time(host)
         self.reconciler.start_from(self._configured, now)
         self.reconciler.begin(host.node, now)
         self._updates = BalancerUpdates(None)
-        monitor = TrafficMonitor(self._cluster, host, self.reconciler, self.haproxy, self._note_ejection)
+        monitor = TrafficMonitor(
+            self._cluster, host, self.reconciler, self.haproxy, self._note_ejection, self.wake_soon
+        )
         self._responder = SimulatedResponder(self._cluster, host, self.reconciler, monitor, self._respond)
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
@@ -144,10 +154,12 @@ class SimulatedBalancer:
 
     def stop(self) -> None:
         """Stop the load balancer process. HAProxy keeps running, and the server list is kept."""
-        if self.reconciler is not None and Cause.EJECTED in self.reconciler.draining.values():
-            # This is the work of `lb.haproxy.failover.watchdog`.
-            draining = self.reconciler.draining.items()
-            self.haproxy.drain([key for key, cause in draining if cause is not Cause.EJECTED])
+        if self.reconciler is not None:  # this is the work of `lb.haproxy.failover.watchdog`
+            decisions = self.reconciler.snapshot
+            draining = (key for key, cause in decisions.draining.items() if cause is not Cause.EJECTED)
+            lasting = [key for key in draining if decisions.has_other_cause(key, Cause.UNVERIFIED)]
+            if len(lasting) < len(decisions.draining):
+                self.haproxy.drain(lasting)
         self._leaves.clear()
         self.reconciler = self._responder = None
 
@@ -281,6 +293,15 @@ class SimulatedBalancer:
             return False
         return self._routing.is_broken(request.sent_to, request.process, node.members(), request.since)
 
+    def _check_waited(self, request: SimulatedRequest, server: WorkerServer) -> None:
+        self.waited += 1
+        node, now = self._host.node, self._cluster.now
+        if node is None or self._host.stall is not PauseMode.NONE:
+            return
+        if rule := self._routing.broken_by_waited(request, server, node.member(server.line.member), now):
+            detail = f"{self._host.name} has released a request of {request.since:.3f} s to {server.name}"
+            raise InvariantViolationError(rule, "\n".join((detail, *self._log)), now)
+
     def _is_up(self, server: Server) -> bool:
         """Return whether HAProxy reports `server` as UP."""
         return self.haproxy.healths([server]).get(server.key, Health.UNKNOWN).is_up
@@ -294,7 +315,17 @@ class SimulatedBalancer:
             and not self._is_withdrawn(address, process)
             and not (self.reconciler is None and self.haproxy.is_drained(pool, address))
             and not self._is_held(process)
+            and not self._is_worse_than_waiting(address, process)
         }
+
+    def _is_worse_than_waiting(self, address: SocketAddress, process: ServerProcess) -> bool:
+        """Return whether requests can wait, and `process` is leaving, or is DOWN and has no agent."""
+        if not self._plan_config.waits:
+            return False
+        owner = self._cluster.hosts.get(process.owner)
+        if owner is None or owner.node is None:
+            return self.haproxy.was_down(process.backend, address, self._cluster.now - IDLE_INTERVAL)
+        return owner.node.status is MemberStatus.LEAVING
 
     def _is_held(self, process: ServerProcess) -> bool:
         """Return whether a deploy forbids requests to `process`, as far as this host knows."""

@@ -47,6 +47,7 @@ class Clients:
         has the lines that explain a broken invariant.
         """
         self.sent = self.failed = self.wrong = 0
+        self.undelivered = 0  # failed requests that no server has received
         self.has_sessions = False
         self.timeout = inf  # seconds after which a client gives up
         self._cookies: dict[tuple[str, int], ServerKey] = {}
@@ -104,6 +105,7 @@ class Clients:
             invariant = RIGHT_SERVICE if self._is_misrouted(request) else None
         else:
             self.failed += 1
+            self.undelivered += request.process is None
             invariant = (
                 AVAILABILITY if self._checks[request.backend].is_broken_by(request, reason, now) else None
             )

@@ -9,6 +9,9 @@ the default template.
 
 A drained server still gets the requests of clients that have its cookie. A server in maintenance gets no
 requests and no health checks, and the state file keeps it in maintenance in a new worker.
+
+With ``wait_for_server``, a request that finds no server waits (`lb.sim.waiting`), and one failed connection
+marks a server DOWN. A request that has waited is not retried once a server has received it.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ from lb.policy.view import (
     WorkerView,
 )
 from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
+from lb.sim.waiting import WaitingRoom
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -87,6 +91,7 @@ class SimulatedRequest:
         "since",
         "timeout",
         "tries",
+        "waits_until",
     )
 
     def __init__(
@@ -113,6 +118,12 @@ class SimulatedRequest:
         self.process: ServerProcess | None = None  # the process that last accepted the request
         self.sent_to: Server | None = None  # that server's line at the time of the connection
         self.is_stray = False  # sent by a new worker to which the drains had not been applied yet
+        self.waits_until = inf  # infinity unless the request has waited for a server
+
+    @property
+    def may_run_again(self) -> bool:
+        """Whether HAProxy may retry the request after a server has received it."""
+        return self.is_idempotent and self.waits_until == inf
 
 
 class WorkerServer:
@@ -122,6 +133,7 @@ class WorkerServer:
         "changed_at",
         "check_at",
         "check_state",
+        "down_at",
         "health",
         "in_flight",
         "is_disabled",
@@ -141,6 +153,7 @@ class WorkerServer:
         self.line = server
         self.is_up = is_up
         self.was_up, self.changed_at = is_up, now  # as of the last `note_state`
+        self.down_at = inf  # when a failed check or connection last marked it DOWN
         self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
         self.is_drained = False
         self.is_disabled = False  # in maintenance
@@ -285,9 +298,12 @@ class SimulatedHAProxy:
         schedule: Schedule,
         rng: Random,
         connect: Callable[[SocketAddress], ServerProcess | ConnectFailure],
+        wait_for_server: float = 0.0,
     ) -> None:
         self.on_worker: Callable[[], None] = lambda: None  # called when a new worker starts
         self.on_request: Callable[[Server], None] = lambda _: None  # called when a server is sent a request
+        # called when a server accepts a request that has waited
+        self.on_waited: Callable[[SimulatedRequest, WorkerServer], None] = lambda _request, _server: None
         # address -> when the latest health check that passed there began
         self.passed_check_at: dict[SocketAddress, float] = {}
         # member -> when a view last had its server DOWN, for another cause than the shared database
@@ -301,6 +317,7 @@ class SimulatedHAProxy:
         self._drained: frozenset[ServerKey] = frozenset()
         self._worker: SimulatedWorker | None = SimulatedWorker({})
         self._old: list[SimulatedWorker] = []
+        self._waiting = WaitingRoom(schedule, wait_for_server, self.is_serving, self._end_wait)
 
     # --- the interface for the load balancer
 
@@ -362,6 +379,12 @@ class SimulatedHAProxy:
         return any(
             each.is_drained and (each.name.backend, each.address) == (backend, address) for each in servers
         )
+
+    def was_down(self, backend: str, address: SocketAddress, since: float) -> bool:
+        """Return whether the server of `backend` at `address` is DOWN, or was marked DOWN after `since`."""
+        servers = self._worker.servers.values() if self._worker is not None else ()
+        found = (each for each in servers if (each.name.backend, each.address) == (backend, address))
+        return any(not each.is_up or since < each.down_at < inf for each in found)
 
     def has_server(self, backend: str, address: SocketAddress) -> bool:
         """Return whether `backend` has a configured server at `address`."""
@@ -431,6 +454,8 @@ class SimulatedHAProxy:
         for worker in workers:
             for request in list(worker.requests.values()):
                 self._end(request, worker, STOPPED)
+        while self._waiting.requests:
+            self.send(self._waiting.requests.popitem()[1])  # fails, because there is no worker
         if workers:
             self._schedule.at(self._schedule.now + RESTART_TIME, self._start)
 
@@ -473,8 +498,14 @@ class SimulatedHAProxy:
         self, worker: SimulatedWorker, server: WorkerServer, found: ServerProcess | ConnectFailure
     ) -> None:
         if not server.is_disabled:
-            server.record_check(found if isinstance(found, ConnectFailure) else None)
+            self._record_check(server, found if isinstance(found, ConnectFailure) else None)
         self._check_after(server.check_delay, worker, server)
+
+    def _record_check(self, server: WorkerServer, failure: ConnectFailure | None) -> None:
+        was_up = server.is_up
+        server.record_check(failure)
+        if was_up and not server.is_up:
+            server.down_at = self._schedule.now
 
     # --- requests
 
@@ -498,6 +529,8 @@ class SimulatedHAProxy:
         if sticky is not None and sticky.is_up:
             request.server = sticky
             self._connect_to(sticky, request, worker)
+        elif not in_rotation and self._waiting.limit:
+            self._waiting.hold(worker.requests.pop(request.number))
         elif not in_rotation:
             self._end(request, worker, "503: no server")
         elif not others:
@@ -506,6 +539,15 @@ class SimulatedHAProxy:
         else:
             request.server = self._rng.choice(others)
             self._connect_to(request.server, request, worker)
+
+    def _end_wait(self, request: SimulatedRequest, has_server: bool) -> None:
+        if self._schedule.now >= request.since + request.timeout:
+            request.on_end(request, ABANDONED)
+        elif has_server:
+            request.server, request.retries = None, RETRIES
+            self.send(request)
+        else:
+            request.on_end(request, "503: no server after the wait")
 
     def _connect_to(self, server: WorkerServer, request: SimulatedRequest, worker: SimulatedWorker) -> None:
         server.in_flight += 1
@@ -517,6 +559,8 @@ class SimulatedHAProxy:
             request.process = process
             request.sent_to = server.line
             request.is_stray = not worker.has_drains
+            if request.waits_until < inf:
+                self.on_waited(request, server)
             process.on_death[request] = partial(self._lost, request, worker, server, request.tries)
             outcome = process.outcome(self._rng, is_idempotent=request.is_idempotent)
             ends_at = now + (SERVER_TIMEOUT if outcome is Outcome.TIMED_OUT else request.duration)
@@ -530,6 +574,9 @@ class SimulatedHAProxy:
 
     def _refused(self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer) -> None:
         server.end_attempt(Outcome.NO_CONNECTION)
+        if self._waiting.limit and server.is_up:
+            server.is_unchecked = True  # ``on-error mark-down``
+            self._record_check(server, ConnectFailure.SILENT)
         if not server.is_checking and server.check_at > self._schedule.now + FASTINTER:
             self._check_after(FASTINTER, worker, server)
         self._retry(request, worker, server, "503: no connection")
@@ -555,7 +602,7 @@ class SimulatedHAProxy:
         server.end_attempt(outcome)
         if outcome is Outcome.ABANDONED:
             self._end(request, worker, ABANDONED)
-        elif outcome is Outcome.CLOSED and request.is_idempotent:
+        elif outcome is Outcome.CLOSED and request.may_run_again:
             self._retry(request, worker, server, NO_RESPONSE)
         elif outcome is Outcome.CLOSED:
             self._end(request, worker, NO_RESPONSE)
@@ -569,7 +616,7 @@ class SimulatedHAProxy:
         if request.tries != attempt:
             return
         server.end_attempt(Outcome.CLOSED)
-        if request.is_idempotent:
+        if request.may_run_again:
             self._retry(request, worker, server, "502: no answer")
         else:
             self._end(request, worker, CUT_OFF)

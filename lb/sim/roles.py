@@ -24,6 +24,8 @@ OUTLIVES = {"outlives": "agent"}
 """The tag of a host whose server keeps running when its agent stops, as with a sidecar agent."""
 CONTAINER_HOST = {"role": "containers"} | OUTLIVES
 """The tags of a host whose agent advertises containers."""
+WAIT_FOR_SERVER = "wait_for_server"
+"""The tag of a load balancer whose requests wait for a server, in all backends. Its value is a duration."""
 OUTLIVE_PROBABILITY = 0.3
 """The probability that a server gets the `OUTLIVES` tag."""
 MAX_SERVER_HOSTS = 8

@@ -10,6 +10,17 @@ for `REACTION_TIME`. Each of these facts is evidence:
 
 Without evidence, the load balancer cannot tell a new application from a restarted one. That is the case if
 an agent crashes and an application that nobody advertises takes over the address.
+
+**Waiting requests** need no evidence. A request that has waited never reaches another application if:
+
+- The server has stopped together with its agent.
+- HAProxy then had the server DOWN for `DETECTION_TIME` before the other application began to listen.
+- gossip-lb has been running, and HAProxy has not been reloaded externally, since before that time.
+- The other application has been listening for less time than a request may wait. Later, it counts as the
+  server's own application, which has returned without its agent.
+- The request does not have the server's cookie. HAProxy sends such a request to a drained server too.
+
+Without that cookie, it does not reach a server whose member is known to be leaving either.
 """
 
 from __future__ import annotations
@@ -28,6 +39,7 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.serf.members import SerfMember
     from lb.policy.plan import PlanConfig, Server
+    from lb.sim.haproxy import SimulatedRequest, WorkerServer
     from lb.sim.servers import ServerProcess
 
 RIGHT_SERVICE = "a request is only ever answered by the service that it was routed to"
@@ -35,6 +47,12 @@ REACTION_TIME = 0.75
 """Seconds that the load balancer may take to act on evidence. It batches changes for half a second."""
 VACANCY_TIME = 2.5
 """Seconds for which an address must be closed so that a health check fails and the result is polled."""
+OWN_APPLICATION = "no waiting request reaches another application"
+NOT_LEAVING = "no waiting request reaches a leaving server"
+DETECTION_TIME = 1.25
+"""Seconds until a DOWN server is drained: an idle poll, a fast poll that misses the agent, and a command."""
+COMMAND_TIME = 0.05
+"""Seconds in which a decision to drain takes effect."""
 
 
 class RoutingCheck:
@@ -68,6 +86,27 @@ class RoutingCheck:
         """
         known_since = min(self._evidence(server, process, list(members)), default=inf)
         return sent_at >= max(known_since, self._interrupted_at) + REACTION_TIME
+
+    def broken_by_waited(
+        self, request: SimulatedRequest, server: WorkerServer, member: SerfMember | None, now: float
+    ) -> str | None:
+        """Return the invariant that is broken if `server` of `member` accepts `request`, which has waited."""
+        process, line = request.process, server.line
+        if process is None or request.is_stray or request.cookie == line.key:
+            return None
+        if member is not None and member.status is MemberStatus.LEAVING:
+            known_since = max(self._updated_at.get(line.member, -inf), self._interrupted_at)
+            if now >= known_since + COMMAND_TIME:
+                return NOT_LEAVING
+        if process.backend == line.backend or process.predecessor != line.member:
+            return None
+        watched_since = max(server.down_at, process.vacant_since, self._interrupted_at)
+        is_detectable = process.since >= watched_since + DETECTION_TIME
+        return (
+            OWN_APPLICATION
+            if is_detectable and now < process.since + self._config.waits[line.backend]
+            else None
+        )
 
     def _evidence(self, server: Server, process: ServerProcess, members: list[SerfMember]) -> Iterator[float]:
         """Yield the time at which each piece of evidence against `server` arrived."""

@@ -92,6 +92,7 @@ class ServerProcess:
         self.shared_faults = SharedFaults()
         self.since = since
         self.vacant_since = vacant_since  # when the previous process at this address stopped
+        self.predecessor = ""  # the owner of that process, if it stopped together with its agent
         self.is_running = True
         self.on_death: dict[Hashable, Callable[[], None]] = {}  # a callback for each request in flight
 
@@ -125,6 +126,7 @@ class Servers:
         self._cluster = cluster
         self._processes: dict[SocketAddress, ServerProcess] = {}
         self._vacated_at: dict[SocketAddress, float] = {}
+        self._stopped_with_agent: dict[SocketAddress, str] = {}  # the owners of vacant addresses
         # host -> seconds from its agent's next start until its server listens
         self.startup_delays: dict[str, float] = {}
         self._server_hosts: set[str] = set()  # hosts that had the server role when they started
@@ -154,6 +156,7 @@ class Servers:
     def stopped(self, host: Host) -> None:
         """Stop the server of `host`, whose agent has just stopped, unless the server outlives the agent."""
         if host.name not in self.agent_only | self.deployed and not outlives(host.tags):
+            self._stopped_with_agent |= {(host.address.host, port): host.name for port in self.ports_of(host)}
             self.stop(host)
 
     def listen(self, host: Host, port: int | None = None, service: str | None = None) -> None:
@@ -165,6 +168,7 @@ class Servers:
                 host.name, service, self._cluster.now, self._vacated_at.get(address, -inf)
             )
             self._processes[address].shared_faults = self.shared_faults
+            self._processes[address].predecessor = self._stopped_with_agent.pop(address, "")
 
     def set_tags(self, host: Host, tags: Mapping[str, str]) -> None:
         """Replace the tags of `host`.

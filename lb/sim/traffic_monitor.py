@@ -2,7 +2,8 @@
 
 On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.release_monitor` do
 this. Of the judge's actions, only ejections apply here, because probes would change the cluster's behaviour.
-`lb.sim.traffic` applies all of them.
+`lb.sim.traffic` applies all of them. With ``wait_for_server``, members are probed, unverified servers are
+drained, and the judge chooses the interval of its polls.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.host import PauseMode
 from lb.policy.error_rate import ErrorRates
 from lb.policy.rotation import Cause
@@ -32,10 +34,15 @@ if TYPE_CHECKING:
 
 RELEASE_INTERVAL = 1.0
 """Seconds between two updates of the release history."""
+IDLE_INTERVAL = 1.0
+"""Seconds between two polls while the judge needs no fast ones."""
 
 
 class TrafficMonitor:
-    """Polls for the load balancer on `host`, until its process stops. `on_ejection` gets each change."""
+    """Polls for the load balancer on `host`, until its process stops.
+
+    `on_ejection` gets each change of an ejection. `on_exclusion` is called when the policy has new causes.
+    """
 
     def __init__(
         self,
@@ -44,6 +51,7 @@ class TrafficMonitor:
         policy: Reconciler,
         haproxy: SimulatedHAProxy,
         on_ejection: Callable[[Event], None],
+        on_exclusion: Callable[[], None],
     ) -> None:
         self.error_rates = ErrorRates()
         self.history = ReleaseHistory()
@@ -53,9 +61,10 @@ class TrafficMonitor:
         self._policy = policy
         self._haproxy = haproxy
         self._on_ejection = on_ejection
+        self._on_exclusion = on_exclusion
         self._judge = Judge(self.error_rates)
         self._rules = dict.fromkeys(policy.config.backends, BackendRules(may_eject=True))
-        self._recorded_at = -inf
+        self._recorded_at = self._judged_at = -inf
         self._poll()
 
     @property
@@ -76,14 +85,27 @@ class TrafficMonitor:
         self._cluster.schedule.at(self._cluster.now + POLL_INTERVAL, self._poll)
         if self._host.stall is not PauseMode.NONE or (servers := self.read()) is None:
             return
-        self._eject(servers)
+        self._run_judge(servers)
         if self.now >= self._recorded_at + RELEASE_INTERVAL:
             self._record_releases(servers)
 
-    def _eject(self, servers: Servers) -> None:
+    def _run_judge(self, servers: Servers) -> None:
         assert self._node is not None, "a load balancer without an agent"
-        self._judge.observe(servers, self._policy.snapshot, self._rules, Membership.of(self._node), self.now)
-        actions = self._judge.decide(ProbeResults())
+        membership, has_waits = Membership.of(self._node), bool(self._policy.config.waits)
+        is_due = self.now >= self._judged_at + IDLE_INTERVAL - TIME_TOLERANCE
+        if has_waits and not is_due and not self._judge.needs_fast_polls(membership):
+            return
+        self._judged_at = self.now
+        probes = self._judge.observe(servers, self._policy.snapshot, self._rules, membership, self.now)
+        probed = set()
+        for member in probes.members if has_waits else ():
+            if self._node.check_member(member, self._host.local_time(self._cluster.now)):
+                probed.add(member)
+            self._cluster.driver.flush(self._host)
+        actions = self._judge.decide(ProbeResults(probed))
+        unverified = ((key, None) for key in actions.unverified.values())
+        if has_waits and self._policy.exclude(Cause.UNVERIFIED, unverified):
+            self._on_exclusion()
         events = [event for event in actions.events if State.EJECTED in (event.before, event.after)]
         if events:
             self._policy.exclude(Cause.EJECTED, ((key, None) for key in actions.ejected.values()))

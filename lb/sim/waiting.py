@@ -1,0 +1,58 @@
+"""A model of ``wait_for_server``: holds the requests of a simulated HAProxy while a backend has no server."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from gossip.sim.schedule import Schedule
+    from lb.sim.haproxy import SimulatedRequest
+
+POLL_INTERVAL, RELEASE_GAP = 0.1, 0.02
+"""Seconds between two polls of a waiting request, and between two releases in one backend."""
+
+
+class WaitingRoom:
+    """Holds each request for up to `limit` seconds. The requests belong to no worker, so a reload keeps them.
+
+    `on_end` is called with a request that stops waiting, and with whether its backend has a server.
+    """
+
+    def __init__(
+        self,
+        schedule: Schedule,
+        limit: float,
+        is_serving: Callable[[str], bool],
+        on_end: Callable[[SimulatedRequest, bool], None],
+    ) -> None:
+        self.limit = limit
+        self.requests: dict[int, SimulatedRequest] = {}
+        self._schedule = schedule
+        self._is_serving = is_serving
+        self._on_end = on_end
+        self._next_release: dict[str, float] = {}  # by backend
+
+    def hold(self, request: SimulatedRequest) -> None:
+        """Let `request` wait. If it has waited before, it keeps its deadline."""
+        request.waits_until = min(request.waits_until, self._schedule.now + self.limit)
+        self.requests[request.number] = request
+        self._poll(request, inf)
+
+    def _poll(self, request: SimulatedRequest, release_at: float) -> None:
+        if request.number not in self.requests:
+            return
+        now, has_server = self._schedule.now, self._is_serving(request.backend)
+        if not has_server:
+            release_at = inf
+        elif release_at == inf:
+            release_at = max(now, self._next_release.get(request.backend, now))
+            self._next_release[request.backend] = release_at + RELEASE_GAP
+        ends_at = min(release_at, request.waits_until, request.since + request.timeout)
+        if now >= ends_at:
+            self._on_end(self.requests.pop(request.number), has_server)
+        else:
+            self._schedule.at(min(now + POLL_INTERVAL, ends_at), partial(self._poll, request, release_at))
