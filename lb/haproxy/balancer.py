@@ -80,7 +80,7 @@ class HAProxyBalancer:
         held = self._held
         disabled = held.servers - {each for each in held.fallbacks if self._checks_fallbacks(each.backend)}
         # A drain lets clients with a session through. Other servers stay drained, so that their checks go on.
-        disabled |= {each for each in held.unresponsive if self._has_sessions(each.backend)}
+        disabled |= {each for each in held.unresponsive | held.leaving if self._has_sessions(each.backend)}
         when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
         self._target.admin_states.keep(_names(held.absent))
         # Waiting requests would all go to a returning server at once, so its port must be open.

@@ -16,6 +16,7 @@ class HeldServers(NamedTuple):
     fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
     unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
     absent: frozenset[Server] = frozenset()  # see `lb.policy.absent_servers`
+    leaving: frozenset[Server] = frozenset()  # their members are leaving, and their backends' requests wait
 
 
 def holds_by_server(member: MemberState) -> dict[ServerKey, tuple[Hold, ...]]:

@@ -240,6 +240,7 @@ class Reconciler:
         holds = self._servers.holds
         unseen = self._servers.unseen if now < self._began + UNSEEN_HOLD_TIME else frozenset()
         held = {server: holds[server.key] for server in self.plan.select(holds.keys() & self.draining.keys())}
+        leaving = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.LEAVING})
         return HeldServers(
             frozenset(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
@@ -247,6 +248,7 @@ class Reconciler:
             self.plan.select(self._servers.fallbacks),
             self.plan.select({key for key, cause in self.draining.items() if cause is Cause.UNRESPONSIVE}),
             self._absent.at(now),
+            frozenset(server for server in leaving if server.backend in self.config.waits),
         )
 
     @property

@@ -255,14 +255,19 @@ class SimulatedBalancer:
                 case Drain():
                     self.haproxy.drain({server.key for server in update.servers})
                 case HeldServers():
-                    self.haproxy.disable(update)
+                    self._disable(update)
                 case Plan():
                     self.haproxy.change(update)
                     self._send_states(lb)  # as `lb.haproxy.balancer` does for each plan
 
+    def _disable(self, held: HeldServers) -> None:
+        if self.clients.has_sessions:
+            held = held._replace(servers=held.servers | held.leaving)
+        self.haproxy.disable(held)
+
     def _send_states(self, lb: Reconciler) -> None:
         if self._updates.held is not None:
-            self.haproxy.disable(self._updates.held)
+            self._disable(self._updates.held)
         self.haproxy.drain(lb.draining.keys())
 
     def _on_new_worker(self) -> None:

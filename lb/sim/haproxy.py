@@ -317,7 +317,9 @@ class SimulatedHAProxy:
         self._drained: frozenset[ServerKey] = frozenset()
         self._worker: SimulatedWorker | None = SimulatedWorker({})
         self._old: list[SimulatedWorker] = []
-        self._waiting = WaitingRoom(schedule, wait_for_server, self.is_serving, self._end_wait)
+        self._waiting = WaitingRoom(
+            schedule, wait_for_server, self.is_serving, self._in_flight, self._end_wait
+        )
 
     # --- the interface for the load balancer
 
@@ -539,6 +541,10 @@ class SimulatedHAProxy:
         else:
             request.server = self._rng.choice(others)
             self._connect_to(request.server, request, worker)
+
+    def _in_flight(self, backend: str) -> int:
+        servers = self._worker.servers.values() if self._worker is not None else ()
+        return sum(each.in_flight for each in servers if each.name.backend == backend)
 
     def _end_wait(self, request: SimulatedRequest, has_server: bool) -> None:
         if self._schedule.now >= request.since + request.timeout:

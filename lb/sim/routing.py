@@ -20,7 +20,7 @@ an agent crashes and an application that nobody advertises takes over the addres
   server's own application, which has returned without its agent.
 - The request does not have the server's cookie. HAProxy sends such a request to a drained server too.
 
-Without that cookie, it does not reach a server whose member is known to be leaving either.
+Nor does a request that has waited reach a server whose member is known to be leaving.
 """
 
 from __future__ import annotations
@@ -92,13 +92,17 @@ class RoutingCheck:
     ) -> str | None:
         """Return the invariant that is broken if `server` of `member` accepts `request`, which has waited."""
         process, line = request.process, server.line
-        if process is None or request.is_stray or request.cookie == line.key:
+        if process is None or request.is_stray:
             return None
         if member is not None and member.status is MemberStatus.LEAVING:
             known_since = max(self._updated_at.get(line.member, -inf), self._interrupted_at)
             if now >= known_since + COMMAND_TIME:
                 return NOT_LEAVING
-        if process.backend == line.backend or process.predecessor != line.member:
+        if (
+            process.backend == line.backend
+            or process.predecessor != line.member
+            or request.cookie == line.key
+        ):
             return None
         watched_since = max(server.down_at, process.vacant_since, self._interrupted_at)
         is_detectable = process.since >= watched_since + DETECTION_TIME

@@ -12,8 +12,10 @@ if TYPE_CHECKING:
     from gossip.sim.schedule import Schedule
     from lb.sim.haproxy import SimulatedRequest
 
-POLL_INTERVAL, RELEASE_GAP = 0.1, 0.02
-"""Seconds between two polls of a waiting request, and between two releases in one backend."""
+POLL_INTERVAL = 0.1
+"""Seconds between two polls of a waiting request."""
+BUSY_REQUESTS, RELEASE_GAP, MAX_RELEASE_TIME = 8, 0.04, 10.0
+"""From so many requests in flight, a backend's releases are so many seconds apart, up to that total."""
 
 
 class WaitingRoom:
@@ -27,12 +29,14 @@ class WaitingRoom:
         schedule: Schedule,
         limit: float,
         is_serving: Callable[[str], bool],
+        in_flight: Callable[[str], int],
         on_end: Callable[[SimulatedRequest, bool], None],
     ) -> None:
         self.limit = limit
         self.requests: dict[int, SimulatedRequest] = {}
         self._schedule = schedule
         self._is_serving = is_serving
+        self._in_flight = in_flight
         self._on_end = on_end
         self._next_release: dict[str, float] = {}  # by backend
 
@@ -48,8 +52,10 @@ class WaitingRoom:
         now, has_server = self._schedule.now, self._is_serving(request.backend)
         if not has_server:
             release_at = inf
+        elif self._in_flight(request.backend) < BUSY_REQUESTS:
+            release_at = now
         elif release_at == inf:
-            release_at = max(now, self._next_release.get(request.backend, now))
+            release_at = min(max(now, self._next_release.get(request.backend, now)), now + MAX_RELEASE_TIME)
             self._next_release[request.backend] = release_at + RELEASE_GAP
         ends_at = min(release_at, request.waits_until, request.since + request.timeout)
         if now >= ends_at:

@@ -13,7 +13,8 @@ Waiting helps only if the servers catch up. If they respond and their queues sti
 soon be late. HAProxy may then mark them DOWN, which sheds the excess load.
 
 A server that cannot be reached is kept in the same way, for `MAX_UNREACHABLE_TIME`. Otherwise the requests
-that are still trying to connect would be redispatched, find no server, and fail.
+that are still trying to connect would be redispatched, find no server, and fail. If they can wait for a
+server instead, it is not kept: the waiting requests would be released to it, and use up their retries.
 
 Any other result means that the server cannot serve: a refused connection, or a wrong HTTP status. A server
 is kept only if it passed its last check that did not time out.
@@ -66,9 +67,11 @@ class BusyServers:
     def __init__(self) -> None:
         self._episodes: dict[str, _Episode] = {}
 
-    def to_keep_up(self, backend: Backend, now: float) -> list[ServerName]:
+    def to_keep_up(self, backend: Backend, now: float, *, requests_wait: bool) -> list[ServerName]:
         """Take a poll of `backend`, and return the servers to mark UP now."""
         busy = [each for each in backend.troubled if _may_recover(each, now)]
+        if requests_wait:
+            busy = [each for each in busy if each.view.check.state is CheckState.SLOW]
         are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
         if not are_last and not backend.excess_delay(EPISODE_DELAY):
             return []

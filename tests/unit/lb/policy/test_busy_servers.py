@@ -26,8 +26,8 @@ def counted(state, waiting, served):
     return {A: replace(view, requests=waiting, responses=served, attempts=AttemptCounters(waiting + served))}
 
 
-def kept_after(*samples, **rules):
-    rates, decisions = ErrorRates(), Balancer(2).decisions.snapshot
+def kept_after(*samples, waits=(), **rules):
+    rates, decisions = ErrorRates(), Balancer(2, waits=dict.fromkeys(waits, 10.0)).decisions.snapshot
     judge, membership = Judge(rates), Membership(lambda _: False, lambda _: False, 0.0, 1.0)
     for now, sample in enumerate(samples):
         rates.observe(WorkerView(None, now, sample))
@@ -59,6 +59,13 @@ def kept_after(*samples, **rules):
 )
 def test_only_the_last_servers_of_a_backend_survive_timeouts(rows, kept):
     assert kept_after(in_http_mode(HEALTHY, HEALTHY), in_http_mode(*rows)) == kept
+
+
+@pytest.mark.parametrize(
+    ("state", "kept"), [(SLOW, [A]), (SLOW_DOWN, [A]), (UNREACHABLE, []), (row("DOWN", "L4TOUT"), [])]
+)
+def test_requests_that_can_wait_are_not_sent_to_an_unreachable_last_server(state, kept):
+    assert kept_after(in_http_mode(HEALTHY), in_http_mode(state), waits=["web"]) == kept
 
 
 @pytest.mark.parametrize(

@@ -3,6 +3,7 @@
 import pytest
 
 from gossip.drain.holds import FALLBACK_CLAIM, Kind, Phase
+from gossip.wire.serf_messages import LeaveIntent
 from lb.policy.rotation import Cause
 from tests.unit.lb.policy import harness
 from tests.unit.lb.policy.test_holds import held
@@ -67,3 +68,11 @@ def test_two_hosts_are_not_both_drained_for_their_deploys():
     for name in "ab":
         lb.retag(name, held(Phase.DRAINING))
     assert lb.decisions.last_servers == {A}
+
+
+@pytest.mark.parametrize(("waits", "members"), [("web", ["a"]), ("api", [])])
+def test_a_leaving_server_is_closed_to_sticky_clients_only_if_requests_can_wait(waits, members):
+    lb = Balancer(3, waits={waits: WAIT})
+    lb.rig.say(LeaveIntent(5, "a"))
+    lb.exclude(Cause.OPERATOR_DRAIN, "b")
+    assert [server.member for server in lb.decisions.held(lb.now).leaving] == members

@@ -7,10 +7,12 @@ from msgspec.structs import replace
 
 from gossip.sim.actions import Crash, LeaveCluster, OperatorCommand
 from gossip.sim.network import Conditions
+from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
 from lb.policy import rules
 from lb.policy.traffic.identity import UnverifiedServers
 from lb.sim.deploy_generator import generate_any
+from lb.sim.fleet import BalancerFleet
 from lb.sim.roles import BACKEND, BALANCER, POOL, WAIT_FOR_SERVER, is_balancer
 from lb.sim.routing import NOT_LEAVING, OWN_APPLICATION
 from tests.unit.lb.sim import test_deploys
@@ -123,6 +125,22 @@ def test_a_leaving_server_gets_no_waiting_request(monkeypatch):
 
     monkeypatch.setattr(rules, "_is_worse_than_waiting", gives_up_after_a_second)
     assert play(scenario)[0].rule == NOT_LEAVING
+
+
+def test_a_leaving_server_gets_no_request_from_a_sticky_client():
+    scenario = with_waits(test_deploys.site(servers=2, duration=AT + 5))
+    run = ScenarioRun(replace(scenario, acts=(LeaveCluster(at=AT, node="n1", drain=5.0),)))
+    fleet, requests = BalancerFleet(run.cluster), []
+
+    def record_requests():
+        fleet.by_host["n0"].haproxy.on_request = lambda server: requests.append(
+            (run.cluster.now, server.member)
+        )
+
+    run.cluster.observers.append(fleet)
+    run.cluster.schedule.at(AT + 0.1, record_requests)
+    assert run.run().failure is None
+    assert {member for at, member in requests if at < AT + 5} == {"n2"}
 
 
 def test_a_deploy_on_the_only_host_fails_no_request():
