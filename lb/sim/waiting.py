@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gossip.sim.schedule import Schedule
-    from lb.sim.haproxy import SimulatedRequest
 
 POLL_INTERVAL = 0.1
 """Seconds between two polls of a waiting request."""
@@ -18,7 +17,20 @@ BUSY_REQUESTS, RELEASE_GAP, MAX_RELEASE_TIME = 8, 0.04, 10.0
 """From so many requests in flight, a backend's releases are so many seconds apart, up to that total."""
 
 
-class WaitingRoom:
+class Request(Protocol):
+    """The fields of `lb.sim.haproxy.SimulatedRequest` that waiting needs."""
+
+    number: int
+    backend: str
+    since: float
+    timeout: float
+    waits_until: float
+
+
+RequestT = TypeVar("RequestT", bound=Request)
+
+
+class WaitingRoom(Generic[RequestT]):
     """Holds each request for up to `limit` seconds. The requests belong to no worker, so a reload keeps them.
 
     `on_end` is called with a request that stops waiting, and with whether its backend has a server.
@@ -30,23 +42,23 @@ class WaitingRoom:
         limit: float,
         is_serving: Callable[[str], bool],
         in_flight: Callable[[str], int],
-        on_end: Callable[[SimulatedRequest, bool], None],
+        on_end: Callable[[RequestT, bool], None],
     ) -> None:
         self.limit = limit
-        self.requests: dict[int, SimulatedRequest] = {}
+        self.requests: dict[int, RequestT] = {}
         self._schedule = schedule
         self._is_serving = is_serving
         self._in_flight = in_flight
         self._on_end = on_end
         self._next_release: dict[str, float] = {}  # by backend
 
-    def hold(self, request: SimulatedRequest) -> None:
+    def hold(self, request: RequestT) -> None:
         """Let `request` wait. If it has waited before, it keeps its deadline."""
         request.waits_until = min(request.waits_until, self._schedule.now + self.limit)
         self.requests[request.number] = request
         self._poll(request, inf)
 
-    def _poll(self, request: SimulatedRequest, release_at: float) -> None:
+    def _poll(self, request: RequestT, release_at: float) -> None:
         if request.number not in self.requests:
             return
         now, has_server = self._schedule.now, self._is_serving(request.backend)

@@ -78,6 +78,17 @@ async def test_a_client_with_the_cookie_of_a_held_server_gets_another_server(sit
         assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
 
 
+@pytest.mark.parametrize(("changes", "traffic"), [(STICKY, Traffic.MAINTENANCE), ({}, Traffic.DRAINED)])
+async def test_a_leaving_server_is_disabled_only_if_its_backend_has_sessions(site, changes, traffic):
+    async with held_site(site, changes) as held:
+        leaving = frozenset(server for server in held.plan.servers if server.name == "a")
+        await held.balancer.drain(leaving)
+        await held.balancer.disable(HeldServers(leaving=leaving))
+        await held.target.admin_states.reconcile()
+        assert await held.has(traffic)
+        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
+
+
 async def test_a_held_server_that_leaves_the_plan_gets_no_sticky_clients_before_it_is_deleted(site):
     async with held_site(site, STICKY) as held:
         await held.hold()
