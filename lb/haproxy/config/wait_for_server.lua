@@ -2,7 +2,7 @@
 
 local POLL_MS = 100
 local MAX_PER_BACKEND = 1000
-local MAX_PASSES = 32 -- through the listener; each reload and each failed release adds one
+local MAX_PASSES = 64 -- through the listener; each reload and each failed release adds two
 local RELEASE_GAP_MS, MAX_RELEASE_MS = 40, 10000
 local FEW_REQUESTS = 8
 local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads to the listener
@@ -83,22 +83,18 @@ local function wait_in_listener(txn, timeout_ms)
     passes = (tonumber(passes) or 0) + 1
     txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d", deadline, passes))
 
-    -- The table has no entry if the first pass has tried a server, or runs in an old worker.
     local id = txn.sf:req_fhdr(ID_HEADER)
     txn.http:req_del_header(ID_HEADER)
+
+    -- The table's entry lasts as long as the previous pass, which ends when the client gives up.
     local function is_tracked()
         return (txn.c:table_conn_cur(id, "lb:wait") or 0) > 0
-    end
-    local was_tracked = is_tracked()
-
-    local function has_client_gone()
-        return was_tracked and not is_tracked()
     end
 
     -- An old worker gets no more servers. Its backup server leads to the listener of the new worker.
     local function can_end()
         local is_old_worker = txn.c:iif(txn.f:stopping(), "yes", "no") == "yes"
-        return is_old_worker or has_client_gone() or txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
+        return is_old_worker or not is_tracked() or txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
     end
 
     local function requests_at_servers()
@@ -108,7 +104,8 @@ local function wait_in_listener(txn, timeout_ms)
     if passes > MAX_PASSES or not may_wait(backend, 2) then
         return
     end
-    if wait(backend, deadline, can_end, requests_at_servers) and not has_client_gone() then
+    -- A previous pass that has tried a server, or is in an old worker, has no entry. The next pass adds one.
+    if not is_tracked() or (wait(backend, deadline, can_end, requests_at_servers) and is_tracked()) then
         txn:unset_var("txn.lb_no_server")
     end
 end

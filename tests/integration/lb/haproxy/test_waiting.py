@@ -8,7 +8,6 @@ import pytest
 import trio
 
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.process.master_process import version_of
 from lb.policy.view import ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, USER_CONFIG, WaitingSite
 from tests.support.waiting import TIMEOUT, eventually
@@ -52,7 +51,7 @@ def test_request_waits_after_its_connection_attempts_have_failed(any_site):
     any_site.start(servers="abc")
     any_site.crash(is_noticed=False)
     reply = any_site.send("POST", body=b"order")
-    any_site.expect_waiting(1)
+    any_site.expect_waiting(2)
     any_site.applications["b"].start()
     assert reply.result().status == 200
     assert any_site.applications["b"].paths == ["/"]
@@ -87,10 +86,10 @@ def test_request_waits_through_reloads_for_a_server_of_the_last_worker(any_site)
     any_site.start(*RULES)
     any_site.crash()
     reply = any_site.send("POST", "/one/two/three", b"order")
-    for _ in range(2):
-        any_site.expect_waiting(1)
-        any_site.reload()
     any_site.expect_waiting(1)
+    for _ in range(2):
+        any_site.reload()
+        any_site.expect_waiting(2)
     any_site.reload(["b"])
     waited = reply.result()
     assert any_site.applications["b"].paths == ["/two/three"]
@@ -159,13 +158,13 @@ def test_server_timeout_applies_with_and_without_a_wait(any_site):
     assert any_site.after_waiting(send).status == 504
 
 
-@pytest.mark.parametrize("size", [5, 40_000])
-def test_request_of_a_client_that_has_given_up_never_runs(any_site, size):
+@pytest.mark.parametrize(("size", "is_noticed"), [(5, True), (5, False), (40_000, False)])
+def test_request_of_a_client_that_has_given_up_never_runs(any_site, size, is_noticed):
     any_site.start()
-    any_site.crash()
+    any_site.crash(is_noticed=is_noticed)
     client = any_site.connect()
     client.sendall(b"POST /abandoned HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % size + bytes(size))
-    any_site.expect_waiting(1)
+    any_site.expect_waiting(1 if is_noticed else 2)
     client.close()
     any_site.expect_waiting(0)
     any_site.applications["a"].start()
@@ -173,17 +172,17 @@ def test_request_of_a_client_that_has_given_up_never_runs(any_site, size):
     assert any_site.applications["a"].paths == ["/"]
 
 
-def test_abandoned_request_never_runs_after_failed_connection_attempts(any_site):
-    if (2, 7) <= version_of("haproxy") < (3, 2):
-        pytest.skip("this HAProxy does not notice a closed connection while a rule waits")
-    any_site.start()
-    any_site.crash(is_noticed=False)
-    client = any_site.connect()
+def test_request_that_is_abandoned_after_a_reload_never_runs(generated):
+    generated.start()
+    generated.crash()
+    client = generated.connect()
     client.sendall(b"POST /abandoned HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\norder")
-    any_site.expect_waiting(1)
+    generated.expect_waiting(1)
+    generated.reload()
+    generated.expect_waiting(2)
     client.close()
-    any_site.expect_waiting(0)
-    assert any_site.applications["a"].paths == []
+    generated.expect_waiting(0)
+    assert generated.applications["a"].paths == []
 
 
 def test_waited_post_is_not_repeated_after_a_server_has_received_it(any_site):

@@ -95,6 +95,40 @@ def test_choice_of_the_operator_is_not_overridden(line, added):
     assert added.encode() not in with_lines(line).render(plan("a"))
 
 
+@pytest.mark.parametrize(
+    ("line", "rule"),
+    [
+        ("option forwardfor", "remove_last_header X-Forwarded-For if { fe_name -m str lb:wait }\n"),
+        (
+            "option forwardfor header A except ::1",
+            "remove_last_header A if { fe_name -m str lb:wait } !{ src ::1 }",
+        ),
+        ("cookie a.b insert", r"replace-header Set-Cookie '^a\.b=; Expires=.*'"),
+        ("http-response set-header A b", "http-response allow if { fe_name -m str lb:wait }"),
+        ("http-response set-header A %s", "http-response allow if { srv_name -m str lb:wait }"),
+    ],
+)
+def test_line_that_would_act_twice_gets_a_rule(line, rule):
+    assert rule.encode() not in with_lines().render(plan("a"))
+    assert rule.encode() in with_lines(line).render(plan("a"))
+
+
+def test_defaults_keep_the_operators_choice_of_abortonclose():
+    assert b"\n  option abortonclose" not in with_lines(defaults="no option abortonclose").render(plan("a"))
+
+
+def test_client_timeout_is_extended_only_if_it_would_end_a_wait():
+    assert b"set-timeout client" not in generated(WAITING)
+    assert b"set-timeout client 170000 if" in generated(RenderConfig(wait_for_server="2m"))
+
+
+def test_generated_backend_is_named_if_it_cannot_use_the_listener():
+    lines = BackendSettings(lines=("server sorry 10.0.0.9:80 backup",))
+    renderer = Renderer(RenderConfig(wait_for_server="30s", backend={"web": lines}))
+    (note,) = waiting_notes(renderer, plan("a", backend="web"))
+    assert "'server sorry 10.0.0.9:80 backup'" in note
+
+
 def test_backup_server_cancels_the_options_that_suit_only_real_servers():
     content = with_lines("default-server ssl verify none check agent-check").render(plan("a"))
     assert b" no-agent-check no-check no-ssl " in content
