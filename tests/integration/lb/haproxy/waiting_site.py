@@ -193,7 +193,7 @@ class WaitingSite(ExitStack):
             self.ask(f"set server web/{name} health down")
 
     def expect_waiting(self, count):
-        """Wait for `count` connections in the listener. After a failed attempt or a reload, a request has two."""
+        """Wait for `count` connections in the listener. A failed attempt or a reload adds a second one."""
         eventually(lambda: self.row("FRONTEND", WAIT_NAME).get("scur") == str(count), what=self.log.read_text)
 
     def connect(self):
