@@ -277,6 +277,22 @@ async def test_overdue_order_is_replaced_only_if_it_fails_again(
     assert len(authority.orders) == orders
 
 
+@pytest.mark.parametrize("cause", ["connection refused", "busy"])
+async def test_overdue_order_causes_no_second_validation_and_obeys_retry_after(
+    site, authority, cause
+) -> None:
+    reject(authority, "challenge", ProblemError(500, "serverInternal", "broken"))
+    await site.fail()
+    site.age_order(DAY)
+    site.storage.save(SHOP, replace(site.record(), retry_at=0.0, failure=None))
+    site.is_reachable = False
+    accept_everything(authority)
+    if cause == "busy":
+        reject(authority, "order", ProblemError(503, "serverInternal", "busy", retry_after=HOUR))
+    assert cause in await site.fail()
+    assert authority.requests.count("new-order") == 1
+
+
 @pytest.mark.parametrize("part", ["account", "order", "certificate"])
 async def test_damaged_key_is_replaced(site, authority, part) -> None:
     site.give_old_certificate()
@@ -287,7 +303,8 @@ async def test_damaged_key_is_replaced(site, authority, part) -> None:
     elif part == "order":
         record = replace(record, order=scheduler.Order("damaged", f"{authority.base}/order/1", time.time()))
     else:
-        certificate = replace(record.certificate, key="damaged", renew_at=time.time() + DAY)
+        tomorrow = time.time() + DAY
+        certificate = replace(record.certificate, key="damaged", renew_at=tomorrow, check_at=tomorrow)
         record = replace(record, certificate=certificate)
     site.storage.save(SHOP, record)
     async with site.running():

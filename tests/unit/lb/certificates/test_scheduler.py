@@ -330,3 +330,15 @@ def test_order_is_overdue_after_an_hour(age, expected) -> None:
 def test_order_that_the_authority_returns_again_is_counted_once_and_stays_overdue() -> None:
     record = s.order_created(s.attempt_started(Record(), "key", NOW), "url", NOW)
     assert s.order_created(record, "url", NOW + HOUR) == record
+
+
+def test_reload_keeps_the_reason_of_an_interrupted_attempt() -> None:
+    record = s.retry_now(s.attempt_started(Record(), "key", NOW), NOW)
+    assert s.last_failure(record) == s.INTERRUPTED
+
+
+def test_ordinary_renewal_leaves_both_early_renewals() -> None:
+    simulation = Simulation([HOST], lambda *_: "").run(58 * DAY)
+    assert len(simulation.certificates[HOST]) == 2
+    simulation.suggested = 0.0
+    assert len(simulation.run(DAY).certificates[HOST]) == 4
