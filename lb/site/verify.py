@@ -15,7 +15,7 @@ from typing import NamedTuple
 from gossip.errors import ConfigError, GossipError
 from gossip.text.escape import one_line
 from lb.certificates.published import Published
-from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.api.reload_state import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable

@@ -21,7 +21,7 @@ from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.sim.scenario import read_scenario
 from gossip.wire.address import Address
 from lb.daemon.fast_start import START_NAME, read_start
-from lb.haproxy.api.servers_state import AdminState, parse_table
+from lb.haproxy.api.show_servers import AdminState, parse_table
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.history import FOLDER_NAME, History

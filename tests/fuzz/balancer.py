@@ -8,8 +8,8 @@ from gossip.errors import ConfigError, RemoteProtocolError
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.master import parse_processes
-from lb.haproxy.api.servers_state import parse_table
-from lb.haproxy.api.state_file import build_state_file
+from lb.haproxy.api.reload_state import build_state_file
+from lb.haproxy.api.show_servers import parse_table
 from lb.haproxy.config import bind
 from lb.haproxy.config.managed_block import blank_managed_lines, remove_managed_blocks, unmark_blocks
 from lb.haproxy.config.parsed_config import parse_config
@@ -20,7 +20,7 @@ from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.sync.freeze import Freeze
 from lb.haproxy.sync.restore import listed_registrations
-from lb.haproxy.sync.server_diff import find_change
+from lb.haproxy.sync.runtime_or_reload import find_change
 from lb.haproxy.sync.worker_record import States, WorkerRecord
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.haproxy.takeover.take_over import CARRIED_NAME, read_carried

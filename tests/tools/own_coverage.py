@@ -32,7 +32,9 @@ AREAS = {
         "gossip/deploy/*",
         "lb/queries/*",
     ],
-    "tests/unit/lb/sync": [f"lb/haproxy/sync/{name}.py" for name in ("next_action", "server_diff", "status")],
+    "tests/unit/lb/sync": [
+        f"lb/haproxy/sync/{name}.py" for name in ("next_action", "runtime_or_reload", "status")
+    ],
     "tests/unit/lb/view": [
         "lb/haproxy/sync/admin_state_rules.py",
     ],

@@ -152,14 +152,16 @@ class Task(Enum):
     CHECK_RENEWAL = auto()
 
 
-class Plan(NamedTuple):
+class Schedule(NamedTuple):
     """The tasks to start now by host name, and when to plan again if nothing changes."""
 
     start: dict[str, Task]
     wake_at: float
 
 
-def plan(records: Mapping[str, Record], hosts: Collection[str], running: Collection[str], now: float) -> Plan:
+def plan(
+    records: Mapping[str, Record], hosts: Collection[str], running: Collection[str], now: float
+) -> Schedule:
     """Return the tasks for `hosts`. `running` are the host names that have a task already."""
     start: dict[str, Task] = {}
     wake_at = math.inf
@@ -176,7 +178,7 @@ def plan(records: Mapping[str, Record], hosts: Collection[str], running: Collect
             orders.append(now)
         else:
             start[host] = Task.CHECK_RENEWAL
-    return Plan(start, wake_at)
+    return Schedule(start, wake_at)
 
 
 def next_attempt(records: Mapping[str, Record], host: str, now: float) -> float:

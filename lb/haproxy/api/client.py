@@ -29,11 +29,11 @@ from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
 from lb.haproxy.api.old_worker_routing import reroute_commands
+from lb.haproxy.api.reload_state import EMPTY_STATE, admin_state_file, build_state_file
 from lb.haproxy.api.runtime import RuntimeApi
-from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.state_file import EMPTY_STATE, admin_state_file, build_state_file
+from lb.haproxy.api.show_servers import AdminState
+from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
 from lb.system.offload import offload

@@ -12,7 +12,7 @@ most one request left.
 from collections import defaultdict
 from collections.abc import Iterator
 
-from lb.haproxy.api.server_commands import require_safe_name
+from lb.haproxy.api.runtime_commands import require_safe_name
 from lb.policy.view import ServerName, Servers
 
 NO_SERVER = "+"

@@ -9,7 +9,7 @@ from typing import Literal
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.observer import WorkerObserver
-from lb.haproxy.api.server_commands import (
+from lb.haproxy.api.runtime_commands import (
     ServerChange,
     commands,
     delete_command,
@@ -27,7 +27,7 @@ from lb.haproxy.api.server_table import (
     parse_digest,
     parse_identity,
 )
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parser import DIGEST_VARIABLE
 from lb.policy.view import ServerName, WorkerIdentity
 

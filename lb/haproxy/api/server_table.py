@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.servers_state import (
+from lb.haproxy.api.show_servers import (
     STATE_VERSION,
     AdminState,
     Fields,

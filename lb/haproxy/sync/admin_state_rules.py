@@ -11,7 +11,7 @@ from enum import Enum, auto
 from msgspec.structs import replace
 
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
 from lb.policy.view import ServerName
 

@@ -30,9 +30,9 @@ from msgspec.structs import replace
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.api.runtime import ready_servers
-from lb.haproxy.api.server_commands import ServerChange
+from lb.haproxy.api.runtime_commands import ServerChange
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore

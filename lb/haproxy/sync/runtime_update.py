@@ -21,14 +21,14 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
-from lb.haproxy.api.server_commands import ServerChange, Version
+from lb.haproxy.api.runtime_commands import ServerChange, Version
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.running_config import RunningConfig
-from lb.haproxy.sync.server_diff import find_change, with_servers_of
+from lb.haproxy.sync.runtime_or_reload import find_change, with_servers_of
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.system.offload import offload
 

@@ -18,7 +18,7 @@ import trio
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.observer import IDLE_INTERVAL
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.policy.view import ServerName, Servers, WorkerIdentity
 from lb.system.offload import offload

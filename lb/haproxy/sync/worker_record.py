@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.system.kernel_files import read_file, start_ticks
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.files.config_file import ConfigFile, content_digest
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError

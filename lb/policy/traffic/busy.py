@@ -29,7 +29,7 @@ from math import inf
 
 from lb.policy.traffic.queues import MIN_WAITING
 from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Record
+from lb.policy.traffic.states import ServerRecord
 from lb.policy.view import CheckState, ServerName, ServerView
 
 MAX_UNREACHABLE_TIME = 30.0
@@ -95,7 +95,7 @@ def is_substitute(server: ServerView) -> bool:
     return server.is_usable and server.check.state in (CheckState.PASSED, CheckState.NONE)
 
 
-def _may_recover(record: Record, now: float) -> bool:
+def _may_recover(record: ServerRecord, now: float) -> bool:
     """Return whether all that is wrong with the server is that its checks have begun to time out."""
     view = record.view
     if not view.check.has_timed_out or not view.is_http or not record.has_passed_check:

@@ -19,7 +19,7 @@ from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence
 from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity
 from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Event, Evidence, Experiment, Record, State
+from lb.policy.traffic.states import Change, Event, Evidence, Experiment, ServerRecord, State
 from lb.policy.view import ServerName
 
 BACKOFF = Backoff(10.0, 60.0)
@@ -55,7 +55,7 @@ class EjectionRound:
         self._decisions = decisions
         self._now = now
         self._ejected = {each: each.experiment for each in backend.troubled if each.experiment}
-        self._failing: dict[Record, Evidence] = {}
+        self._failing: dict[ServerRecord, Evidence] = {}
 
     def run(self) -> Iterator[Event]:
         """End and begin ejections."""
@@ -80,7 +80,7 @@ class EjectionRound:
             elif record.latest.failed or evidence.change is Change.SERVES_NOTHING:
                 yield self._begin(record, evidence)
 
-    def _expire(self, record: Record) -> Event:
+    def _expire(self, record: ServerRecord) -> Event:
         if record.state is not State.SPARED:
             record.history.ejections = 0
             if record.history.failures is None:
@@ -90,7 +90,7 @@ class EjectionRound:
             record.history.drop_tallies()
         return record.apply(Change.EXPIRES, self._now, PROBATION_TIME)
 
-    def _reason_to_keep(self, record: Record, evidence: Evidence) -> Kept | None:
+    def _reason_to_keep(self, record: ServerRecord, evidence: Evidence) -> Kept | None:
         rules = self._backend.rules
         if record.planned is None or not rules.may_eject:
             return Kept.OFF
@@ -112,7 +112,7 @@ class EjectionRound:
             calm_time = CALM_TIME  # sessions that have moved stay on the peers after the ejection
         return self._now > self._worst_of_peers(attrgetter("queued_at")) + calm_time
 
-    def _serves_nothing(self, record: Record, evidence: Evidence) -> bool:
+    def _serves_nothing(self, record: ServerRecord, evidence: Evidence) -> bool:
         """Return whether all clients of the server fail, and not only one that sends many requests."""
         if record.queue and record.queue.served_excess > SILENCE_TIME:
             return False  # its own clients have overloaded it, and would overload the next server
@@ -126,7 +126,7 @@ class EjectionRound:
             return False
         return tally.peers.total - tally.peers.failed >= MIN_PEER_RESPONSES * (len(self._serving) - 1)
 
-    def _begin(self, record: Record, evidence: Evidence) -> Event:
+    def _begin(self, record: ServerRecord, evidence: Evidence) -> Event:
         history = record.history
         history.drop_tallies()
         history.ejections += 1
@@ -136,7 +136,7 @@ class EjectionRound:
         self._serving.remove(record)
         return event
 
-    def _reason_to_end(self, record: Record, experiment: Experiment) -> Change | None:
+    def _reason_to_end(self, record: ServerRecord, experiment: Experiment) -> Change | None:
         experiment.count(self._backend.latest)
         was_silent = experiment.evidence.change is Change.SERVES_NOTHING
         rules = (
@@ -153,7 +153,7 @@ class EjectionRound:
             return None
         return Change.WARM_UP if _may_be_cold(record, experiment.evidence) else Change.RETRY
 
-    def _end(self, record: Record, experiment: Experiment, change: Change) -> Event:
+    def _end(self, record: ServerRecord, experiment: Experiment, change: Change) -> Event:
         history, duration = record.history, PROBATION_TIME
         history.overdue = record.waiting
         del self._ejected[record]
@@ -173,7 +173,7 @@ class EjectionRound:
         return record.apply(change, self._now, duration)
 
     @cached_property
-    def _serving(self) -> list[Record]:
+    def _serving(self) -> list[ServerRecord]:
         return self._backend.serving()
 
     @cached_property
@@ -187,7 +187,7 @@ class EjectionRound:
         """The longest unusual delay on the working servers, in seconds."""
         return self._worst_of_peers(attrgetter("excess_delay"))
 
-    def _worst_of_peers(self, measure: Callable[[Record], float]) -> float:
+    def _worst_of_peers(self, measure: Callable[[ServerRecord], float]) -> float:
         """Return the highest `measure` among the peers, apart from `IGNORED_PEERS`.
 
         A failing server's requests may wait because of its fault, so it counts only if all peers are failing.
@@ -197,11 +197,11 @@ class EjectionRound:
         return values[int(IGNORED_PEERS * len(values))] if values else -inf
 
 
-def _count_hosts(records: list[Record]) -> int:
+def _count_hosts(records: list[ServerRecord]) -> int:
     return len({each.planned.member for each in records if each.planned})
 
 
-def _may_be_cold(record: Record, evidence: Evidence) -> bool:
+def _may_be_cold(record: ServerRecord, evidence: Evidence) -> bool:
     """Return whether a server that has failed from its start may only need requests, as to fill a cache."""
     history = record.history
     if history.served - history.served_while_failing >= WARM_RESPONSES:

@@ -13,7 +13,7 @@ from statistics import median_low
 
 from gossip.drain.comparison import DEFAULT_CONFIDENCE, Attempts, Confidence, is_clearly_worse
 from lb.policy.traffic.roster import Backend
-from lb.policy.traffic.states import Change, Evidence, Record, State, Tally
+from lb.policy.traffic.states import Change, Evidence, ServerRecord, State, Tally
 
 CONFIDENCE = Confidence(1e-8, 5)
 """For the first ejection. Every server is judged five times a second, all day."""
@@ -29,7 +29,7 @@ PILE_UP_FACTOR = 4
 """A silent server must have this many times the waiting requests of its peers, as long polls wait on all."""
 
 
-def update_tallies(record: Record, backend: Backend, now: float) -> None:
+def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
     """Add the latest poll to the tallies of a serving server."""
     history, own = record.history, record.latest
     peers = backend.latest - own
@@ -53,7 +53,7 @@ def update_tallies(record: Record, backend: Backend, now: float) -> None:
         history.silence = None
 
 
-def find_evidence(backend: Backend, now: float) -> dict[Record, Evidence]:
+def find_evidence(backend: Backend, now: float) -> dict[ServerRecord, Evidence]:
     """Return the serving servers that are clearly worse than their peers."""
     found = {}
     piled_up = _piled_up(backend, now)
@@ -85,7 +85,7 @@ def _is_convincing(evidence: Evidence, state: State, now: float) -> bool:
     return is_clearly_worse(evidence.own, evidence.peers, confidence=CONFIDENCE)
 
 
-def _piled_up(backend: Backend, now: float) -> set[Record]:
+def _piled_up(backend: Backend, now: float) -> set[ServerRecord]:
     """Return the servers that have long served nothing, and have far more waiting requests than most."""
     silent = [record for record in backend.troubled if _is_silent(record, now)]
     if not silent:
@@ -94,7 +94,7 @@ def _piled_up(backend: Backend, now: float) -> set[Record]:
     return {each for each in silent if each.waiting > PILE_UP_FACTOR * per_weight * each.view.weight}
 
 
-def _is_silent(record: Record, now: float) -> bool:
+def _is_silent(record: ServerRecord, now: float) -> bool:
     history = record.history
     if history.silence is None or not record.is_serving:
         return False

@@ -23,8 +23,8 @@ from gossip.system.backoff import Backoff
 from lb.policy.plan import Server
 from lb.policy.traffic.busy import is_substitute
 from lb.policy.traffic.inputs import Affinity, Membership, ProbeResults
-from lb.policy.traffic.roster import Roster
-from lb.policy.traffic.states import Change, Event, Evidence, Record, State
+from lb.policy.traffic.roster import ServerRecords
+from lb.policy.traffic.states import Change, Event, Evidence, ServerRecord, State
 from lb.policy.view import ServerName, ServerView
 
 POLL_INTERVAL = 0.2
@@ -62,7 +62,7 @@ class _Schedule:
 class _Stall:
     """A server that is stalled or hung."""
 
-    record: Record
+    record: ServerRecord
     server: Server
     since: float
     member_probe: _Schedule = field(default_factory=_Schedule)
@@ -77,7 +77,7 @@ class HungServers:
     """Finds the hung servers. After each poll, call `probes` and then `conclude`."""
 
     def __init__(self) -> None:
-        self._stalls: dict[Record, _Stall] = {}
+        self._stalls: dict[ServerRecord, _Stall] = {}
         self._examined: list[_Stall] = []  # `conclude` decides about these servers
         self._next_recovery_probe = 0.0
 
@@ -88,7 +88,7 @@ class HungServers:
     def probes(
         self,
         stalled: Mapping[ServerName, float],
-        roster: Roster,
+        roster: ServerRecords,
         membership: Membership,
         now: float,
     ) -> Probes:
@@ -125,7 +125,7 @@ class HungServers:
             else:
                 stall.server_probe.record_attempt(now)
 
-    def _suspected(self, roster: Roster, membership: Membership, now: float) -> list[_Stall]:
+    def _suspected(self, roster: ServerRecords, membership: Membership, now: float) -> list[_Stall]:
         """Return the stalled servers that are hung if they ignore a direct probe."""
         suspected = []
         for stall in self._stalls.values():

@@ -19,7 +19,7 @@ from lb.policy.plan import Server, ServerKey
 from lb.policy.rules import STALE_CHECK_TIME
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import Membership
-from lb.policy.traffic.states import Record
+from lb.policy.traffic.states import ServerRecord
 from lb.policy.view import CheckState, ServerView
 
 PROBE_TIME = 3
@@ -43,7 +43,7 @@ class UnverifiedServers:
         self._known_members: set[str] = set()  # of the unverified servers
 
     def update(
-        self, records: Iterable[Record], decisions: PolicySnapshot, membership: Membership, now: float
+        self, records: Iterable[ServerRecord], decisions: PolicySnapshot, membership: Membership, now: float
     ) -> None:
         """Take the `records` of the backends that wait."""
         self.servers, self.to_probe = [], set()

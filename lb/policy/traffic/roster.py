@@ -1,4 +1,4 @@
-"""Keeps a `Record` of each server, and picks out the servers whose counters show trouble.
+"""Keeps a `ServerRecord` of each server, and picks out the servers whose counters show trouble.
 
 This is the judge's only pass over all servers. The rules read `Backend.troubled`, which is usually empty.
 """
@@ -16,7 +16,7 @@ from lb.policy.rotation import Cause
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import BackendRules
 from lb.policy.traffic.queues import MIN_WAITING, NOTICEABLE_DELAY, Queue
-from lb.policy.traffic.states import Change, Event, History, Record, State
+from lb.policy.traffic.states import Change, Event, History, ServerRecord, State
 from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
 
 _UNAVAILABLE = Traffic.DOWN, Traffic.MAINTENANCE
@@ -29,12 +29,12 @@ class Backend:
 
     name: str
     rules: BackendRules
-    records: list[Record] = field(default_factory=list)
-    troubled: list[Record] = field(default_factory=list)
+    records: list[ServerRecord] = field(default_factory=list)
+    troubled: list[ServerRecord] = field(default_factory=list)
     latest: Attempts = NO_ATTEMPTS  # of the serving servers, since the previous poll
     served: int = 0  # their good responses so far
 
-    def serving(self) -> list[Record]:
+    def serving(self) -> list[ServerRecord]:
         """Return the servers that get requests, and that the judge leaves in rotation."""
         return [record for record in self.records if record.is_serving]
 
@@ -48,12 +48,12 @@ class Backend:
         return delay if delay >= minimum else 0.0
 
 
-class Roster:
+class ServerRecords:
     """The records of the servers in the backends that have rules."""
 
     def __init__(self, rates: ErrorRates) -> None:
         self.backends: dict[str, Backend] = {}
-        self.records: dict[ServerName, Record] = {}
+        self.records: dict[ServerName, ServerRecord] = {}
         self._rates = rates
         self._names: list[ServerName] = []
         self._decisions: PolicySnapshot | None = None
@@ -86,7 +86,7 @@ class Roster:
             server, record = planned.get(name), previous.get(name)
             deploys = _started_deploys(server, decisions) if server else frozenset()
             if record is None or _identity(record.planned) != _identity(server) or deploys - record.deploys:
-                record = Record(name, view, self._rates.total(name), deploys=deploys)
+                record = ServerRecord(name, view, self._rates.total(name), deploys=deploys)
             causes = decisions.causes.get(server.key, ()) if server else ()
             record.planned, record.is_at_rest = server, False
             record.has_other_cause = any(each.cause is not Cause.EJECTED for each in causes)
@@ -122,7 +122,7 @@ class Roster:
         backend.latest = Attempts(attempts, failed)
         backend.served += attempts - failed
 
-    def _read(self, record: Record, view: ServerView, now: float) -> None:
+    def _read(self, record: ServerRecord, view: ServerView, now: float) -> None:
         total = self._rates.total(record.name)
         # The counts start again if the server was deleted and added between two polls.
         if total is record.total or total.total < record.total.total:

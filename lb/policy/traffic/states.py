@@ -10,7 +10,7 @@ A server in SERVING, PROBATION or SLOW can be ejected. A server in any state can
 OUT. In any other state, a deploy, a drain or a failed health check takes over, and the server is OUT. Its
 `History` is then forgotten, because another process may return in its place.
 
-`Record.apply` makes every transition. `lb.policy.traffic.ejection` and `lb.policy.traffic.hung` decide when.
+`ServerRecord.apply` makes every transition. The modules `ejection` and `hung` decide when.
 """
 
 from dataclasses import dataclass, field
@@ -166,7 +166,7 @@ class History:
 
 
 @dataclass(slots=True, eq=False)
-class Record:
+class ServerRecord:
     """One server of the load balancer. `lb.policy.traffic.roster` keeps the facts above `state` current."""
 
     name: ServerName

@@ -14,7 +14,7 @@ from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig
 from lb.haproxy.sync.restore import listed_registrations
-from lb.haproxy.sync.server_diff import find_change
+from lb.haproxy.sync.runtime_or_reload import find_change
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import PlanConfig
 from tests.integration.lb.haproxy.addresses import server_address

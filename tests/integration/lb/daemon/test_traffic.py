@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from gossip.system.backoff import Backoff
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.policy.rotation import Cause
 from lb.policy.view import CheckState, ServerName
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls

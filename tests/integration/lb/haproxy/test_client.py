@@ -10,8 +10,8 @@ from lb.demo.load import Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError, UnreachableError
 from lb.haproxy.api.master import ReloadError
-from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.api.reload_state import EMPTY_STATE
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.config_file_harness import failing

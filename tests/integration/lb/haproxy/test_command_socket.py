@@ -19,7 +19,7 @@ from lb.haproxy.api.command_socket import (
 )
 from lb.haproxy.api.master import Master, ReloadError, parse_processes
 from lb.haproxy.api.runtime import MAX_BATCH, MAX_BATCH_BYTES, RuntimeApi
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName, WorkerIdentity, WorkerView
 
 pytestmark = pytest.mark.trio

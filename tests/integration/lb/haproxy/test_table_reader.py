@@ -9,7 +9,7 @@ import trio
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import COMMAND, MAX_PARTIAL_BACKENDS, TableReader
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName
 
 pytestmark = pytest.mark.trio

@@ -8,7 +8,7 @@ import pytest
 
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.blocking_socket import send_command
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.failover import watchdog
 from lb.policy.view import ServerName, Traffic
 from tests.support.real_haproxy import web_servers

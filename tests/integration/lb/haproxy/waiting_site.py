@@ -17,7 +17,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lb.haproxy.api.blocking_socket import send_command
-from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.api.reload_state import EMPTY_STATE
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.policy.view import ServerName

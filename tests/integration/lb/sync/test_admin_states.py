@@ -12,7 +12,7 @@ from lb.demo.load import Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import UnreachableError
 from lb.haproxy.api.master import Master
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.api.servers_state import AdminState, parse_table
+from lb.haproxy.api.show_servers import AdminState, parse_table
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.holds import HeldServers

@@ -5,7 +5,7 @@ import pytest
 import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import ServerName

@@ -17,7 +17,7 @@ from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync import server_diff
+from lb.haproxy.sync import runtime_or_reload
 from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, RenderError
 from lb.haproxy.sync.running_config import MismatchKind
 from lb.haproxy.sync.runtime_update import Mode
@@ -168,7 +168,7 @@ async def test_drained_server_is_never_ready_while_it_is_added(site: HAProxySite
 async def test_worker_in_which_an_update_failed_is_not_trusted_until_a_reload(
     site, monkeypatch, caplog
 ) -> None:
-    monkeypatch.setattr(server_diff, "REFUSED", frozenset())  # a later HAProxy may refuse more options
+    monkeypatch.setattr(runtime_or_reload, "REFUSED", frozenset())  # a later HAProxy may refuse more options
     old = site.content({"a": 1})
     new = site.content({"a": 1, "b": 2}).replace(b":2 ", b":2 redir http://x ")
     async with rounds_of(site, SLOW_RELOADS) as rounds:

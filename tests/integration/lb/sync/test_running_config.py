@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.process.validate import Validator

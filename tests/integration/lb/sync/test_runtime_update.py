@@ -13,7 +13,7 @@ from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync import server_diff
+from lb.haproxy.sync import runtime_or_reload
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
@@ -70,7 +70,7 @@ async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(sit
         async with site.running(old):
             runtime, change = (
                 site.haproxy.runtime,
-                server_diff.find_change(parse_config(old), parse_config(new)),
+                runtime_or_reload.find_change(parse_config(old), parse_config(new)),
             )
             await runtime.change_servers(change, await runtime.table())
             await eventually_async(is_used)

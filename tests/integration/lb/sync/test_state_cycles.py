@@ -5,9 +5,9 @@ from contextlib import asynccontextmanager, contextmanager
 import pytest
 
 from lb.haproxy.api.command_socket import UnreachableError
-from lb.haproxy.api.server_commands import ServerChange
-from lb.haproxy.api.servers_state import AdminState
-from lb.haproxy.api.state_file import EMPTY_STATE
+from lb.haproxy.api.reload_state import EMPTY_STATE
+from lb.haproxy.api.runtime_commands import ServerChange
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator

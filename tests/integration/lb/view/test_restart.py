@@ -5,7 +5,7 @@ import trio
 
 from gossip.serf.members import MemberStatus
 from lb.controller import Controller, DecisionTrigger
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.policy.plan import MemberFact, PlanConfig, read_registrations
 from lb.policy.server_set import SettleConfig

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from lb.haproxy.api.server_commands import ServerChange
+from lb.haproxy.api.runtime_commands import ServerChange
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange

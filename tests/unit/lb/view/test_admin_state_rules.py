@@ -5,11 +5,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from msgspec.structs import replace
 
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
 from lb.policy.view import ServerName
-from tests.unit.lb.view.test_servers_state import row, worker
+from tests.unit.lb.view.test_show_servers import row, worker
 
 A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
 READY, DRAIN, MAINT = AdminState.READY, AdminState.DRAIN, AdminState.MAINT

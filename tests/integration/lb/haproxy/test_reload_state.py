@@ -8,8 +8,8 @@ from typing import NamedTuple
 import pytest
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.servers_state import COLUMNS, AdminState, admin_state, is_in_maintenance
-from lb.haproxy.api.state_file import build_state_file
+from lb.haproxy.api.reload_state import build_state_file
+from lb.haproxy.api.show_servers import COLUMNS, AdminState, admin_state, is_in_maintenance
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.view import ServerName
 from tests.support.real_haproxy import HOST, HAProxySite

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lb.haproxy.api.server_commands import SAFE_TOKEN, NewServer, ServerChange, Version
+from lb.haproxy.api.runtime_commands import SAFE_TOKEN, NewServer, ServerChange, Version
 from lb.haproxy.config.managed_block import has_managed_block, managed_line_numbers
 from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine, parse_config
 from lb.haproxy.config.parser import Line, Section, ServerAddress, renew_digest, unquoted

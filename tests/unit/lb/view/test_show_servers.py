@@ -3,9 +3,9 @@
 import pytest
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.server_comparison import describe_difference, lacks_servers
 from lb.haproxy.api.server_table import ServerTable, _parse_backends
-from lb.haproxy.api.servers_state import AdminState, parse_table
+from lb.haproxy.api.show_servers import AdminState, parse_table
+from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.policy.view import ServerName
 

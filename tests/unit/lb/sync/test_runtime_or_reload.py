@@ -2,11 +2,11 @@
 
 import pytest
 
-from lb.haproxy.api.server_commands import NewServer, ServerChange, commands
+from lb.haproxy.api.runtime_commands import NewServer, ServerChange, commands
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerAddress, configured_servers
-from lb.haproxy.sync import server_diff
-from lb.haproxy.sync.server_diff import explain_reloads
+from lb.haproxy.sync import runtime_or_reload
+from lb.haproxy.sync.runtime_or_reload import explain_reloads
 from lb.policy.view import ServerName
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 
@@ -27,11 +27,11 @@ def file(*servers: str, digest: str = "0" * 64, more: str = "") -> bytes:
 
 
 def find_change(running: bytes, wanted: bytes, **more) -> ServerChange | None:
-    return server_diff.find_change(parse_config(running), parse_config(wanted), **more)
+    return runtime_or_reload.find_change(parse_config(running), parse_config(wanted), **more)
 
 
 def with_servers_of(wanted: bytes, running: bytes, *version) -> bytes:
-    return server_diff.with_servers_of(parse_config(wanted), parse_config(running), *version).content
+    return runtime_or_reload.with_servers_of(parse_config(wanted), parse_config(running), *version).content
 
 
 def test_change_starts_from_the_servers_that_the_worker_has():

@@ -8,7 +8,7 @@ that the same HAProxy loads.
 from collections.abc import Container, Mapping
 
 from lb.haproxy.api.server_table import ServerTable
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import ServerAddress
 from lb.policy.view import ServerName

@@ -12,7 +12,7 @@ forever after the operator has removed the health check that marked it DOWN.
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import pairwise
 
-from lb.haproxy.api.servers_state import (
+from lb.haproxy.api.show_servers import (
     COLUMNS,
     DRAINED_BY_COMMAND,
     MAINTENANCE_BY_COMMAND,

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from gossip.errors import LocalProtocolError
 from gossip.text.host_port import host_port
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parser import ServerAddress
 from lb.policy.validation import is_safe_name, is_server_name
 from lb.policy.view import ServerName

@@ -3,8 +3,8 @@
 import pytest
 
 from gossip.errors import LocalProtocolError
-from lb.haproxy.api.server_commands import NewServer, ServerChange, commands, update_instead_of_add
-from lb.haproxy.api.servers_state import AdminState
+from lb.haproxy.api.runtime_commands import NewServer, ServerChange, commands, update_instead_of_add
+from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parser import ServerAddress
 from lb.policy.view import ServerName
 
