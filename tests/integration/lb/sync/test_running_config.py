@@ -35,122 +35,201 @@ def file(site):
 
 
 @pytest.fixture
-def start(site, file):
-    """Provide a function that returns the knowledge of a gossip-lb that has just started."""
+def restart(site, file):
+    """Provide a function that returns a new `RunningConfig`, which knows only what is stored on disk."""
     return lambda: RunningConfig(file, site.haproxy, WorkerRecordStore(file))
 
 
-def showing(config, worker=WORKER):
-    """Return the table of a worker that reports the digest of `config`, and has no servers."""
+@pytest.fixture
+def running(restart):
+    return restart()
+
+
+@pytest.fixture
+def config(site):
+    """Provide a configuration without servers."""
+    return parse_config(site.content({}))
+
+
+@pytest.fixture
+def edited(config):
+    """Provide `config` after a manual edit, which keeps the digest line."""
+    return parse_config(config.content + b"# edited\n")
+
+
+def table_with_digest(config, worker=WORKER):
+    """Return the response of a worker that reports the digest of `config`, and has no servers."""
     head = f"Pid: {worker.pid}\nStart_time_sec: {worker.started}\n{config.digest_variable}={config.digest}\n"
     return ServerTable(head, {}, None)
 
 
-async def test_a_matching_digest_is_no_proof(site, start):
-    running, config = start(), parse_config(site.content({}))
-    edited = parse_config(config.content + b"# edited\n")
+# --- trust
+
+
+async def test_digest_alone_identifies_the_newest_matching_file_without_trust(running, config, edited):
     running.note_file(config)
     running.note_file(edited)
-    assert await running.identify(showing(config)) == (edited, False)
-    await running.record_start(WORKER, config.content)
-    assert await running.identify(showing(config)) == (config, True)
-    assert await start().mismatch(config, showing(config)) is None
-    assert (await running.mismatch(edited, showing(config))).kind is MismatchKind.UNTRUSTED
-    assert (await running.mismatch(config, showing(config, OTHER_WORKER))).kind is MismatchKind.UNTRUSTED
-    assert not await running.is_trusted(config.content, None)
+    found, is_trusted = await running.identify(table_with_digest(config))
+    assert found == edited
+    assert not is_trusted
 
 
-async def test_a_mismatch_says_what_differs(site, start):
-    running, empty, config = start(), parse_config(site.content({})), parse_config(site.content({"a": 1}))
+async def test_recorded_start_identifies_the_file_that_the_worker_has_loaded(running, config, edited):
+    running.note_file(config)
+    running.note_file(edited)
     await running.record_start(WORKER, config.content)
-    assert (
-        f"digest {empty.digest[:12]} instead" in (await running.mismatch(config, showing(empty))).description
-    )
-    assert "digest none" in (await running.mismatch(config, ServerTable("Pid: 7", {}, None))).description
-    assert (await running.mismatch(config, showing(config))).kind is MismatchKind.SERVERS
+    found, is_trusted = await running.identify(table_with_digest(config))
+    assert found == config
+    assert is_trusted
+
+
+async def test_trust_outlasts_a_restart(running, restart, config):
+    await running.record_start(WORKER, config.content)
+    assert await restart().mismatch(config, table_with_digest(config)) is None
+
+
+async def test_trust_covers_no_edited_file(running, config, edited):
+    await running.record_start(WORKER, config.content)
+    mismatch = await running.mismatch(edited, table_with_digest(config))
+    assert mismatch.kind is MismatchKind.UNTRUSTED
+
+
+async def test_trust_covers_no_other_worker(running, config):
+    await running.record_start(WORKER, config.content)
+    mismatch = await running.mismatch(config, table_with_digest(config, OTHER_WORKER))
+    assert mismatch.kind is MismatchKind.UNTRUSTED
+    assert not await running.is_trusted(config.content, worker=None)
+
+
+async def test_failed_update_ends_the_trust(running, config):
+    await running.record_start(WORKER, config.content)
     running.note_file(config)
     running.distrust(WORKER)
-    assert "did not complete" in (await running.mismatch(config, showing(config))).description
-    assert await running.identify(showing(config)) is None
+    mismatch = await running.mismatch(config, table_with_digest(config))
+    assert "did not complete" in mismatch.description
+    assert await running.identify(table_with_digest(config)) is None
     assert not await running.is_trusted(config.content, WORKER)
 
 
-@pytest.mark.parametrize("is_trusted", [False, True])
-async def test_the_configuration_that_the_worker_shows_outlasts_newer_files(site, start, is_trusted):
-    running = start()
-    shown, *newer = (parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 2))
-    if is_trusted:
-        await running.record_start(WORKER, shown.content)
-    running.note_file(shown)
-    for config in newer:
-        running.note_file(config)
-        assert await running.identify(showing(shown)) == (shown, is_trusted)
-    assert await running.identify(showing(newer[0])) is None
-    assert await running.identify(showing(newer[1])) == (newer[1], False)
-    assert await running.parse(shown.content) is shown
-
-
-async def test_a_worker_that_started_clearly_after_the_last_change_has_read_the_file(site, start):
-    late = WorkerIdentity(7, int(time.time()) + 3600)
-    assert not await start().is_trusted(b"first", late)
-    site.config.write_bytes(b"first")
-    too_early = WorkerIdentity(7, int(site.config.stat().st_ctime + START_MARGIN))
-    assert not await start().is_trusted(b"first", too_early)
-    assert not await start().is_trusted(b"second", late)
-    assert await start().is_trusted(b"first", late)
-    site.config.write_bytes(b"second")
-    assert await start().is_trusted(b"first", late)
-
-
-async def test_the_start_of_a_missing_process_or_of_another_program_proves_nothing():
-    assert not started_after_change(0, Path(sys.executable))
-    assert not started_after_change(os.getpid(), Path(sys.executable))
-
-
-async def test_a_new_worker_inherits_nothing_from_an_interrupted_update(site, file, start):
+async def test_interrupted_update_is_trusted_on_both_sides_but_not_in_a_new_worker(site, file, restart):
     store = WorkerRecordStore(file)
     running = RunningConfig(file, site.haproxy, store)
     await running.record_start(WORKER, b"old")
     await store.update(retired=(SERVER,))
     await running.begin_update(b"new")
-    await store.update()
-    assert await start().is_trusted(b"old", WORKER)
-    assert await start().is_trusted(b"new", WORKER)
+    await store.update()  # stores what `begin_update` has staged
+    assert await restart().is_trusted(b"old", WORKER)
+    assert await restart().is_trusted(b"new", WORKER)
+
     await running.record_start(OTHER_WORKER, b"old")
-    assert not await start().is_trusted(b"new", OTHER_WORKER)
+    assert not await restart().is_trusted(b"new", OTHER_WORKER)
     assert read_record(file).retired == ()
+
+
+# --- trust from the worker's start time
+
+
+def worker_started_at(timestamp):
+    return WorkerIdentity(WORKER.pid, int(timestamp))
+
+
+async def test_worker_that_started_clearly_after_the_last_change_has_read_the_file(site, restart):
+    worker = worker_started_at(time.time() + 3600)
+    assert not await restart().is_trusted(b"first", worker)  # the file does not exist yet
+
+    site.config.write_bytes(b"first")
+    assert not await restart().is_trusted(b"second", worker)
+    assert await restart().is_trusted(b"first", worker)
+
+    site.config.write_bytes(b"second")
+    assert await restart().is_trusted(b"first", worker)  # the previous step has recorded the worker
+
+
+async def test_worker_that_started_within_the_margin_may_have_read_an_older_file(site, running):
+    site.config.write_bytes(b"first")
+    worker = worker_started_at(site.config.stat().st_ctime + START_MARGIN)
+    assert not await running.is_trusted(b"first", worker)
+
+
+async def test_start_of_a_missing_process_or_of_another_program_proves_nothing():
+    old_file = Path(sys.executable)
+    assert not started_after_change(0, old_file)
+    assert not started_after_change(os.getpid(), old_file)
+
+
+# --- differences
+
+
+async def test_mismatch_names_the_digest_that_the_worker_reports(site, running, config):
+    desired = parse_config(site.content({"a": 1}))
+    other_digest = await running.mismatch(desired, table_with_digest(config))
+    assert f"digest {config.digest[:12]} instead" in other_digest.description
+    no_digest = await running.mismatch(desired, ServerTable("Pid: 7", {}, None))
+    assert "digest none" in no_digest.description
+
+
+async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, running):
+    desired = parse_config(site.content({"a": 1}))
+    await running.record_start(WORKER, desired.content)
+    mismatch = await running.mismatch(desired, table_with_digest(desired))
+    assert mismatch.kind is MismatchKind.SERVERS
+
+
+@pytest.mark.parametrize("is_trusted", [False, True])
+async def test_newer_files_displace_the_oldest_file_but_not_the_workers(site, running, config, is_trusted):
+    if is_trusted:
+        await running.record_start(WORKER, config.content)
+    running.note_file(config)
+    newer_files = [parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 1)]
+    for newer in newer_files:
+        running.note_file(newer)
+        assert await running.identify(table_with_digest(config)) == (config, is_trusted)
+
+    displaced, kept = newer_files[:2]
+    assert await running.identify(table_with_digest(displaced)) is None
+    assert await running.identify(table_with_digest(kept)) == (kept, False)
+    assert await running.parse(config.content) is config
+
+
+# --- the files on disk
 
 
 async def test_only_a_changed_record_is_written(file):
     store = WorkerRecordStore(file)
     await store.update()
     assert list(file.directory.iterdir()) == []
+
     await store.stage(worker=WORKER)
     await store.update()
-    (file.directory / RECORD_NAME).unlink()
+    (file.directory / RECORD_NAME).unlink()  # a further write would create the file again
     await store.update(worker=WORKER)
     assert list(file.directory.iterdir()) == []
 
 
-@pytest.mark.parametrize(("name", "kept"), [(RECORD_NAME, (None, MANUAL)), (MANUAL_NAME, (WORKER, ()))])
-async def test_an_unusable_record_file_is_logged_and_does_not_affect_the_other(file, caplog, name, kept):
-    (file.directory / name).mkdir()
+@pytest.mark.parametrize(
+    ("unusable", "stored_worker", "stored_manual"), [(RECORD_NAME, None, MANUAL), (MANUAL_NAME, WORKER, ())]
+)
+async def test_unusable_record_file_is_logged_and_does_not_affect_the_other(
+    file, caplog, unusable, stored_worker, stored_manual
+):
+    (file.directory / unusable).mkdir()
     await WorkerRecordStore(file).update(worker=WORKER, manual=MANUAL)
-    on_read, on_write = caplog.records
-    assert name in on_read.reason
-    assert name in on_write.reason
+    read_error, write_error = caplog.records
+    assert unusable in read_error.reason
+    assert unusable in write_error.reason
     record = read_record(file)
-    assert (record.worker, record.manual) == kept
+    assert record.worker == stored_worker
+    assert record.manual == stored_manual
 
 
-async def test_the_last_good_configuration_is_known_after_a_restart_or_a_failed_write(site, start, caplog):
-    running, config = start(), parse_config(site.content({}))
+async def test_last_good_configuration_is_known_after_a_restart(running, restart, config):
     assert await running.read_good() is None
-    await start().save_as_good(config)
-    await running.identify(showing(config))
+    await restart().save_as_good(config)
+    await running.identify(table_with_digest(config))
     assert running.current.content == config.content
 
-    (site.directory / GOOD_NAME).unlink()
+
+async def test_last_good_configuration_is_known_although_it_cannot_be_saved(site, running, config, caplog):
     (site.directory / GOOD_NAME).mkdir()
     await running.save_as_good(config)
     assert running.current is config
