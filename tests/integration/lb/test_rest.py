@@ -1,40 +1,57 @@
 """What a load balancer asks HAProxy while nothing happens."""
 
+from typing import NamedTuple
+
 import pytest
 import trio
-import trio.testing
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.observer import IDLE_INTERVAL
 from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.support.real_haproxy import HAProxySite, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 POLL = "show info;show stat -1 6 -1"
 
 
-async def test_haproxy_gets_one_command_per_second_at_rest_until_a_host_may_be_hung(
-    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    sent: list[tuple[float, str]] = []
+class Sent(NamedTuple):
+    time: float
+    command: str
+
+
+@pytest.fixture
+def sent(monkeypatch: pytest.MonkeyPatch) -> list[Sent]:
+    """Provide the commands that HAProxy has got."""
+    commands: list[Sent] = []
     ask = CommandSocket.ask
 
     async def record(socket: CommandSocket, command: str, *timeout: float | None) -> str:
-        sent.append((trio.current_time(), command))
+        commands.append(Sent(trio.current_time(), command))
         return await ask(socket, command, *timeout)
 
-    def rests() -> bool:
-        """Return whether the last three commands were polls, and no other command was sent in between."""
-        times, commands = zip(*sent[-3:], strict=True)
-        return commands == (POLL,) * 3 and times[2] - times[0] > 1.9 * IDLE_INTERVAL
-
     monkeypatch.setattr(CommandSocket, "ask", record)
+    return commands
+
+
+def has_rested(sent: list[Sent]) -> bool:
+    """Return whether there were three polls in a row at the idle interval. Later commands do not matter."""
+    return any(
+        first.command == second.command == third.command == POLL
+        and third.time - first.time > 1.9 * IDLE_INTERVAL
+        for first, second, third in zip(sent, sent[1:], sent[2:], strict=False)
+    )
+
+
+async def test_haproxy_gets_one_command_per_second_at_rest_until_a_host_may_be_hung(
+    site: HAProxySite, sent: list[Sent]
+) -> None:
     async with web_servers("a") as ports, balancing(site) as scene:
         await scene.join_server("a", ports["a"])
         await scene.runs("a")
-        await eventually_async(rests, what="one command per second")
+        sent.clear()
+        await eventually_async(lambda: has_rested(sent), what="one command per second")
         observer = scene.balancer._core.target.haproxy.observer
         await eventually_async(lambda: not observer._is_urgent())
         scene.crash("a")
@@ -43,17 +60,10 @@ async def test_haproxy_gets_one_command_per_second_at_rest_until_a_host_may_be_h
 
 
 async def test_drained_server_causes_no_frequent_polls_and_stays_drained_after_a_reload(
-    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+    site: HAProxySite, sent: list[Sent], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    sent: list[str] = []
-    ask = CommandSocket.ask
-
-    async def record(socket: CommandSocket, command: str, *timeout: float | None) -> str:
-        sent.append(command)
-        return await ask(socket, command, *timeout)
-
-    monkeypatch.setattr(CommandSocket, "ask", record)
-    monkeypatch.setattr("lb.haproxy.api.observer.QUIET_TIME", IDLE_INTERVAL)
+    # While a server is drained, the states are read once per `QUIET_TIME`. Three polls must fit in between.
+    monkeypatch.setattr("lb.haproxy.api.observer.QUIET_TIME", 5 * IDLE_INTERVAL)
     monkeypatch.setattr("lb.controller.REST_AFTER", IDLE_INTERVAL)
     monkeypatch.setattr("lb.haproxy.sync.worker_monitor.RELOAD_TIME", IDLE_INTERVAL)
     async with web_servers("a", "b") as ports, balancing(site) as scene:
@@ -63,13 +73,10 @@ async def test_drained_server_causes_no_frequent_polls_and_stays_drained_after_a
         scene.balancer._controller.drain({"b": 0})
         await serve(site, "a")
         sent.clear()
-        await eventually_async(lambda: sent[-3:] == [POLL] * 3, 60, "nothing but the shared poll")
+        await eventually_async(lambda: has_rested(sent), what="nothing but the shared poll")
         site.haproxy.reset_state_file()  # so that the new worker knows no drain
         old = await site.haproxy.identity()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(site.haproxy.master.wait_for_disconnect)
-            await trio.testing.wait_all_tasks_blocked()
-            await site.haproxy.master.reload(trio.current_time() + 20)
+        await site.haproxy.master.reload(trio.current_time() + TIMEOUT)
 
         async def is_replaced() -> bool:
             return await site.haproxy.identity() not in (None, old)
