@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import json
+import math
 import os
 
 import pytest
@@ -11,9 +12,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from gossip.errors import ConfigError
 from lb.certificates.thumbprints import acme_thumbprint, find_account_thumbprints
 from tests.support.certificates import issue
-
-KEY = ec.derive_private_key(379, ec.SECP256R1())
-"""The x coordinate of this key begins with a zero byte, which a JWK must keep."""
 
 
 def base64url(data: bytes) -> str:
@@ -26,15 +24,29 @@ def write(path, content: bytes):
     return path
 
 
-def test_jwk_and_pem_give_the_thumbprint_of_the_public_members(tmp_path):
-    point = KEY.public_key().public_numbers()
-    assert point.x < 2**248
-    x, y = (base64url(value.to_bytes(32)) for value in (point.x, point.y))
-    expected = base64url(
-        hashlib.sha256(f'{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}'.encode()).digest()
-    )
-    jwk = json.dumps({"y": y, "x": x, "d": "AXs", "kty": "EC", "crv": "P-256"}).encode()
-    for content in (jwk, issue(key=KEY).key):
+@pytest.mark.parametrize(
+    ("name", "curve", "secret"),
+    [  # for each curve, a key whose x begins with a zero byte, and one whose y does
+        ("P-256", ec.SECP256R1(), 379),
+        ("P-256", ec.SECP256R1(), 43),
+        ("P-384", ec.SECP384R1(), 197),
+        ("P-384", ec.SECP384R1(), 176),
+        ("P-521", ec.SECP521R1(), 1),
+        ("P-521", ec.SECP521R1(), 2),
+    ],
+)
+def test_jwk_and_pem_give_the_thumbprint_of_the_public_members_with_leading_zeros(
+    tmp_path, name, curve, secret
+):
+    key = ec.derive_private_key(secret, curve)
+    point, size = key.public_key().public_numbers(), math.ceil(curve.key_size / 8)
+    coordinates = point.x.to_bytes(size), point.y.to_bytes(size)
+    assert any(each.startswith(b"\0") for each in coordinates)
+    x, y = map(base64url, coordinates)
+    members = f'{{"crv":"{name}","kty":"EC","x":"{x}","y":"{y}"}}'
+    expected = base64url(hashlib.sha256(members.encode()).digest())
+    jwk = json.dumps({"y": y, "x": x, "d": "AXs", "kty": "EC", "crv": name}).encode()
+    for content in (jwk, issue(key=key).key):
         assert acme_thumbprint(write(tmp_path / "key", content)) == expected
 
 
