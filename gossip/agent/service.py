@@ -27,10 +27,10 @@ from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import DEFAULT_FILE_NAME, load_config, validate_config
 from gossip.agent.config.systemd_unit import RPC_SOCKET
-from gossip.agent.diagnosis.announced_addresses import AnnouncedAddresses
 from gossip.agent.ipc.server import IpcServer
 from gossip.agent.node.driver import Observer
 from gossip.agent.node.host_loop import HostLoop
+from gossip.agent.node.symptoms import AnnouncedAddresses
 from gossip.agent.process_tuning import own_process
 from gossip.agent.startup import AgentResources, open_agent_parts
 from gossip.agent.supervise import keep_running

@@ -5,16 +5,15 @@ Keys and flags use Serf's names where Serf has the setting (docs/protocol 8.1, 8
 whole.
 """
 
-# The default of a field is a plain value, while a type checker sees a descriptor (see `accepted`).
+# The default of a field is a plain value, while a type checker sees a descriptor (see `_Field`).
 # mypy: disable-error-code="assignment"
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Struct
 
-from gossip.agent.config.accepted import Duration, FilePath, TextList, TextTable
 from gossip.agent.config.service_spec import parse_services
 from gossip.agent.config.validators import (
     address_text,
@@ -40,6 +39,31 @@ from gossip.serving.endpoint import (
 from gossip.settings.duration import Seconds
 from gossip.settings.setting import Serf, Setting, Words
 from gossip.wire.keyring import decode_key
+
+# The types of the settings that a program may give in more than one form. At run time, each name is the type
+# of the validated value. For a type checker, it is a descriptor: the constructor of `AgentConfig` accepts all
+# documented forms, and reading the field gives the validated type.
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+    from os import PathLike
+    from typing import Generic, TypeVar
+
+    Validated = TypeVar("Validated")
+    Given = TypeVar("Given")
+
+    class _Field(Generic[Validated, Given]):
+        def __get__(self, instance: object, owner: type) -> Validated: ...
+        def __set__(self, instance: object, value: Given) -> None: ...
+
+    TextList = _Field[tuple[str, ...], str | Sequence[str]]
+    TextTable = _Field[dict[str, str], Mapping[str, str | int] | Sequence[str]]
+    Duration = _Field[Seconds, float | str]
+    FilePath = _Field[str, str | PathLike[str]]
+else:
+    TextList = tuple[str, ...]
+    TextTable = dict[str, str]
+    Duration = Seconds
+    FilePath = str
 
 PROFILES = ("lan", "wan", "local")
 PROTOCOL, OLDEST_PROTOCOL = 5, 3

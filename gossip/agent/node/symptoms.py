@@ -4,14 +4,16 @@ Every collection has a size limit. When a collection is full, its oldest entry i
 kind of symptom does not displace the other kinds.
 """
 
+import logging
 from collections import deque
 from collections.abc import Sequence
 from typing import TypeVar
 
 from msgspec import Struct
 
-from gossip.serf.effects import Effect
+from gossip.serf.effects import Effect, MemberFailed, MemberSuspected
 from gossip.serf.members import SerfMember
+from gossip.serving.log.rate_limit import LogRateLimiter
 from gossip.swim.effects import MessageRejected, NameConflict, PingFromElsewhere
 from gossip.wire.address import Address
 
@@ -30,6 +32,8 @@ RECENT = 60.0
 
 
 T = TypeVar("T")
+
+log = logging.getLogger("gossip.agent")
 
 
 class PeerErrors(Struct):
@@ -154,3 +158,36 @@ def _drop_oldest(kept: dict[str, T]) -> None:
     """Drop the oldest entry if `kept` has more than `MAX_SYMPTOMS` entries."""
     if len(kept) > MAX_SYMPTOMS:
         del kept[next(iter(kept))]
+
+
+class AnnouncedAddresses:
+    """Warns when a suspected or failed member has sent pings from an address that it does not advertise.
+
+    An agent behind NAT, for example in a container on another host, advertises the container's private
+    address by default. It can still join, because its packets arrive from the host's address. But no other
+    member can then reach the agent, or the server that runs alongside it.
+    """
+
+    def __init__(self, symptoms: Symptoms) -> None:
+        self._symptoms = symptoms
+        self._complaints = LogRateLimiter()
+
+    def observe(self, effects: Sequence[Effect], now: float) -> None:
+        """Check the suspicions and failures in a batch of the node's effects."""
+        for effect in effects:
+            if not isinstance(effect, MemberSuspected | MemberFailed):
+                continue
+            member = effect.member
+            source, _ = self._symptoms.elsewhere.get(member.name, (None, 0.0))
+            if source is None or (held := self._complaints.admit(member.name, now)) is None:
+                continue
+            log.warning(
+                "member does not answer at the address that it announces",
+                extra={
+                    "member": member.name,
+                    "addr": member.address,
+                    "source": source.host,
+                    "remedy": f"start its agent with --advertise {source.host}, and publish its ports there",
+                    "withheld": held,
+                },
+            )
