@@ -112,6 +112,14 @@ async def test_cached_peers_are_seeds_that_never_stop_the_agent(site, monkeypatc
         assert await scene.agent.reloader.restart_keys(scene.balancer._reloads.load().config) == []
 
 
+async def test_a_balancer_does_not_follow_the_container_engine(site, caplog) -> None:
+    config = lb_config(site, start_haproxy=False, validate_command=("true", "{file}"))
+    agent = replace(agent_config("lb"), docker=True, docker_socket=str(site.directory / "docker.sock"))
+    async with running(site, SettingsSource(lambda _: Settings(agent, config))):
+        assert "does not read the engine's socket" in caplog.text
+        assert "cannot follow the container engine" not in caplog.text
+
+
 async def test_status_reports_a_balancer_that_restarts_frozen_with_other_servers(site, monkeypatch) -> None:
     for name in ("daemon.control_plane.GRACE", "peers.drift_monitor.SPLAY"):
         monkeypatch.setattr(f"lb.{name}", 0.0)
