@@ -11,7 +11,7 @@ import os
 import sys
 from zlib import crc32
 
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, ProbeRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private
 from gossip.text.escape import one_line
 
@@ -80,7 +80,7 @@ def _passes(address: str, port: int, paths: list[str], headers: dict[str, str]) 
         try:
             connection.settimeout(CONNECT_TIMEOUT)
             connection.connect((address.encode(), port))  # a str would load the IDNA codec
-            if path and ProbeRequest((address, port), path, headers).send(connection) not in PASSING:
+            if path and CheckRequest((address, port), path, headers).send(connection) not in PASSING:
                 return False
         finally:
             connection.close()

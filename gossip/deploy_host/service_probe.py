@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv6Address
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, ProbeRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.system.tcp_listeners import all_listeners
 from gossip.text.host_port import host_port
 
@@ -58,7 +58,7 @@ def _request(
     connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str]
 ) -> ProbeResult:
     """Request `check` over `connection`."""
-    sent = ProbeRequest(endpoint, check, dict(headers))
+    sent = CheckRequest(endpoint, check, dict(headers))
     request = f"GET {sent.path} at {host_port(*endpoint)}"
     try:
         status = sent.send(connection)

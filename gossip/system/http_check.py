@@ -15,7 +15,7 @@ MAX_HEAD_BYTES = 2**20
 READ_SIZE = 65536
 
 
-class ProbeRequest:
+class CheckRequest:
     """The request for `check`: a path, or an ``http://`` URL whose host replaces the Host header."""
 
     def __init__(self, endpoint: tuple[str, int], check: str, headers: dict[str, str]) -> None:

@@ -20,7 +20,7 @@ from gossip.deploy_host.confirmation_file import (
 )
 from gossip.deploy_host.repeated_ready import repeat_check
 from gossip.deploy_host.service_probe import probe
-from gossip.system.http_check import MAX_HEAD_BYTES, ProbeRequest
+from gossip.system.http_check import MAX_HEAD_BYTES, CheckRequest
 from tests.support.paths import ROOT
 
 ARGUMENTS = ["ready", "--remember", "--soak", "10s", "--check", "/health"]
@@ -115,7 +115,7 @@ def test_check_judges_the_final_response(server, response, problem):
     [("/a/b?to=http://c#d", "[::1]:80", "/a/b?to=http://c"), ("http://shop:81?a=/", "shop:81", "/?a=/")],
 )
 def test_check_is_a_path_or_a_url(check, host, path):
-    request = ProbeRequest(("::1", 80), check, {})
+    request = CheckRequest(("::1", 80), check, {})
     assert (request.headers["Host"], request.path) == (host, path)
 
 
