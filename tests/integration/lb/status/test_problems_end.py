@@ -4,14 +4,16 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from gossip.serf.members import MemberStatus
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.render.renderer import default_template
+from lb.settings.loader import DEFAULT_TAGS
 from tests.integration.lb.daemon.daemon_harness import request
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.user_config_harness import FLAGS, write
 from tests.support.certificates import issue
 from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, HAProxySite, free_port, web_servers
-from tests.support.waiting import Retry
+from tests.support.waiting import Retry, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -93,6 +95,22 @@ async def edit_of_haproxy_cfg(scene: Balanced, _settings):
     scene.site.config.write_bytes(content)
 
 
+@asynccontextmanager
+async def crashed_balancer(scene: Balanced, _settings):
+    name = f"lb-{len(scene.agent.members())}"
+
+    def is_alive() -> bool:
+        return any(each.name == name and each.status is MemberStatus.ALIVE for each in scene.agent.members())
+
+    await scene.join(name, **DEFAULT_TAGS)
+    await eventually_async(is_alive)
+    scene.crash(name)
+    yield
+    successor = await scene.join(name, **DEFAULT_TAGS)
+    await eventually_async(is_alive)
+    await successor.leave()
+
+
 def generated(_site: HAProxySite):
     return {"health_check": "/"}
 
@@ -130,6 +148,7 @@ async def problems(site: HAProxySite) -> dict[str, object]:
         (generated, maintenance_of_all_servers, "unserved"),
         (generated, missing_socket, "statistics_error"),
         (generated, invalid_port_tag, "refused"),
+        (generated, crashed_balancer, "failed_balancers"),
         (https, damaged_certificate, "certificates"),
         (own_file, edit_of_haproxy_cfg, "problem"),
         (keeping_edits, edit_of_haproxy_cfg, "problem"),
