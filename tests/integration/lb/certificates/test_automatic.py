@@ -158,7 +158,7 @@ def test_second_key_type_displaces_no_other_name_at_the_limit(storage, monkeypat
     (storage.parent / "own/shop.pem").write_bytes(issue(SHOP).combined)
     before = scan(storage).certificates
     second = issue(API, key=rsa.generate_private_key(65537, 2048))
-    (storage.parent / "own/api.pem").write_bytes(second.combined)
+    (storage.parent / "own/a.pem").write_bytes(second.combined)
     assert scan(storage).certificates == before
 
 

@@ -13,6 +13,7 @@ from gossip.serving.listening import listening
 from lb.certificates import peers
 from lb.certificates.automatic.scheduler import DAY, Failure, Record
 from lb.certificates.automatic.storage import Storage
+from lb.certificates.ordering import SETTINGS_DIGEST_NAME
 from lb.certificates.peers import QUESTION, SILENT_ROUNDS
 from lb.peer_group import peer_balancers
 from lb.settings.loader import DEFAULT_TAGS
@@ -28,6 +29,8 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 SHOP = "shop.example.com"
 REDIRECTED, NOT_REDIRECTED = 308, 503  # the backend has no server
 FAILED = Record(failures=9, retry_at=time.time() + DAY, failure=Failure("connection", "wrong DNS"))
+RATE_LIMITED = Record(failures=1, retry_at=time.time() + DAY, failure=Failure("rateLimited", "too many"))
+"""No repair ends this wait, so no attempt overwrites a certificate that a test has stored."""
 
 
 @pytest.fixture(autouse=True)
@@ -50,7 +53,7 @@ class Balancer:
 
     def __init__(self, site: HAProxySite, directory: str, **https: object) -> None:
         self.site, self.port, self.storage = site, free_port(), Storage(site.directory, directory)
-        self.storage.save(SHOP, FAILED)
+        self.storage.save(SHOP, RATE_LIMITED)
         self.plain = {"routes": {SHOP: "web"}}
         acme = {"acme_email": "ops@shop.example.net", "acme_directory": directory}
         self.acme = self.plain | acme | {"https": {"listen": f"{HOST}:{self.port}", **https}}
@@ -75,9 +78,9 @@ class Balancer:
     async def wait_for_problem(self, text: str) -> None:
         await eventually_async(lambda: _contains(self.problems(), text))
 
-    async def wait_for_status(self, status: int) -> None:
+    async def wait_for_status(self, status: int, host: str = SHOP) -> None:
         async def has_status() -> bool:
-            return await self.status() == status
+            return await self.status(host=host) == status
 
         await eventually_async(has_status)
 
@@ -180,11 +183,8 @@ async def test_site_gets_a_handshake_but_no_redirect_without_a_trusted_certifica
         (own / "a.pem").write_bytes(issue("*.example.com", issuer=None).combined)
         store_certificate(one.storage, SHOP, issuer=authority("(STAGING) Test", ROOT_CA))
         await one.wait_for_problem("staging")
-        await scene.runs()
-        assert (await one.status(), await one.status(host="other.example.com")) == (
-            NOT_REDIRECTED,
-            REDIRECTED,
-        )
+        await one.wait_for_status(REDIRECTED, "other.example.com")
+        assert await one.status() == NOT_REDIRECTED
 
 
 async def test_request_that_a_proxy_received_over_https_is_not_redirected(site, directory) -> None:
@@ -211,7 +211,7 @@ async def test_repair_starts_an_order_and_a_restart_does_not(site, directory, ca
     one, two = Balancer(site, directory), Balancer(second_site(site), directory)
     store_certificate(two.storage, SHOP)
     async with balancing(site, **one.acme):
-        await one.wait_for_problem("cannot connect")
+        await eventually_async((site.directory / SETTINGS_DIGEST_NAME).exists)
     one.storage.save(SHOP, FAILED)
     caplog.clear()
     async with balancing(site, **one.acme) as scene:
