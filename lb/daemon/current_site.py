@@ -35,9 +35,9 @@ from lb.policy.plan import Plan
 from lb.settings.config import LbConfig
 from lb.site.load import find_files, load_site
 from lb.site.mode import SiteMode
-from lb.site.model import Site
-from lb.site.reload import check_members_stay, interim_settings, reloaded_settings
-from lb.site.verify import STOP_A_RELOAD, Candidate, render_candidate, require
+from lb.site.model import Site, interim_settings, render_candidate
+from lb.site.reload import check_members_stay, reloaded_settings
+from lb.site.verify import STOP_A_RELOAD, Candidate, require
 from lb.system.file_watch import is_being_written
 
 log = logging.getLogger("lb")

@@ -19,6 +19,7 @@ from lb.certificates.settings import CertificateSettings
 from lb.embed import with_agent_listeners
 from lb.haproxy.config.bind import listeners, peers
 from lb.haproxy.config.includes import FileSet, read_file_set
+from lb.haproxy.config.managed_block import has_managed_block
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE, configured_servers
 from lb.haproxy.files.config_file import GOOD_NAME
 from lb.haproxy.files.origin import FileOnDisk, FileOrigin
@@ -27,11 +28,12 @@ from lb.haproxy.render.https import redirects_in
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.takeover.import_settings import Carried
+from lb.haproxy.takeover.take_over import rejection_message
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
 from lb.settings.config import LbConfig
 from lb.site.host_facts import make_renderer
-from lb.site.mode import SiteMode, choose_mode
+from lb.site.mode import SiteMode
 from lb.site.model import Site, https_of
 
 _USED_WITH_ANY_FILE = ("retry_non_idempotent",)
@@ -207,3 +209,40 @@ def _user_config_renderer(
     return renderer, tuple(
         f"{setting} has no effect on {path}: write it into that file" for setting in unused
     )
+
+
+def choose_mode(settings: LbConfig, found: FileOnDisk, *, is_template_plain: bool) -> SiteMode:
+    """Return the mode for `settings` and the haproxy.cfg that was `found`.
+
+    Raises:
+        ConfigError: the operator's own lines would be lost.
+    """
+    target = settings.target
+    if found.content is None and has_managed_block(found.good or b"") and not settings.template:
+        good = target.with_name(GOOD_NAME)
+        raise ConfigError(f"{target} is gone: restore it (haproxy ran {good}), or remove both")
+    if _is_in_place(settings, found):
+        return SiteMode.IN_PLACE
+    if has_managed_block(found.content or b"") and not settings.template and not settings.take_over:
+        raise ConfigError(
+            f"{target} was generated from your own haproxy.cfg: start with that --template again, "
+            "with --backend NAME to keep the file's current lines, or with --take-over to replace them"
+        )
+    if found.is_user_managed and not settings.take_over:
+        raise ConfigError(rejection_message(target))
+    return SiteMode.PLAIN_TEMPLATE if is_template_plain else SiteMode.GENERATED
+
+
+def needs_take_over(settings: LbConfig, found: FileOnDisk) -> bool:
+    """Return whether `settings` would replace a haproxy.cfg that the operator has written."""
+    return found.is_user_managed and not _is_in_place(settings, found)
+
+
+def _is_in_place(settings: LbConfig, found: FileOnDisk) -> bool:
+    """Return whether haproxy.cfg is managed in place, which the operator requests by naming a backend.
+
+    This also applies to a file that was generated from a plain ``--template`` once that flag is omitted,
+    because the operator's lines then exist only in that file.
+    """
+    has_user_lines = found.is_user_managed or has_managed_block(found.content or b"")
+    return has_user_lines and settings.names_backend and not settings.take_over and not settings.template

@@ -8,11 +8,9 @@ from msgspec.structs import replace
 from gossip.agent.tasks.reload import changed_keys
 from gossip.errors import ConfigError
 from gossip.settings.setting import Implied, live_settings
-from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.routes import ALL
 from lb.policy.members import MemberState
 from lb.settings.config import LbConfig
-from lb.site.model import Site
 
 LIVE_SETTINGS = live_settings(LbConfig)
 """Settings that a reload changes in a running load balancer; all others need a restart."""
@@ -52,16 +50,3 @@ def check_members_stay(running: LbConfig, fresh: LbConfig, members: Iterable[Mem
         raise ConfigError(
             f"the members that name no backend would move from {old} to {new}: set backends = {order}"
         )
-
-
-def interim_settings(running: Site, fresh: Site) -> LbConfig | None:
-    """Return the `running` settings plus the new HTTP backends, or None if no request can move to those."""
-    before, after = running.settings, fresh.settings
-    added = [name for name in after.http_backends if name not in before.backends]
-    moves_requests = before.routes != after.routes or before.backends[0] != after.backends[0]
-    if not (added and moves_requests and isinstance(fresh.renderer, Renderer)):
-        return None
-    # The new backends get their health checks now, although their routes come later.
-    tables = {name: table for name, table in fresh.renderer.config.backend.items() if name in added}
-    backends = type(before.backends)((*before.backends, *added))
-    return replace(before, backends=backends, backend=before.backend | tables)

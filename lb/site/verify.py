@@ -21,9 +21,8 @@ from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.render.lint import ring_notes
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.render.template_check import check_template
 from lb.haproxy.takeover.import_settings import Carried
-from lb.policy.plan import Plan, make_plan
+from lb.policy.plan import make_plan
 from lb.settings.config import LbConfig
 from lb.site.mode import SiteMode
 from lb.site.model import Site
@@ -64,17 +63,6 @@ class Candidate(NamedTuple):
     file: ConfigFile
     content: bytes
     running: bytes | None = None
-
-
-def render_candidate(site: Site, plan: Plan | None) -> bytes:
-    """Render the file to verify, with sample servers unless the operator's lines may name those of `plan`.
-
-    Raises:
-        ConfigError: the template does not work with servers.
-    """
-    if site.mode is SiteMode.GENERATED or plan is None:
-        return check_template(site.renderer, site.plan, str(site.settings.sockets.admin))
-    return site.renderer.render(plan)
 
 
 def verify(candidate: Candidate, checks: Collection[Check]) -> Iterator[Finding]:

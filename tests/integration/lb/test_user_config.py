@@ -15,7 +15,8 @@ from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
-from lb.site.mode import SiteMode, choose_mode
+from lb.site.load import choose_mode
+from lb.site.mode import SiteMode
 from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import balancing, lb_config, prepare

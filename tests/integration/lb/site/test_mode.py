@@ -4,8 +4,8 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.files.origin import FileOnDisk
-from lb.site.load import load_site
-from lb.site.mode import SiteMode, needs_take_over
+from lb.site.load import load_site, needs_take_over
+from lb.site.mode import SiteMode
 from tests.integration.lb.site.site_harness import NOTHING, OWN, TEMPLATE, Host, on_disk, rendered
 
 FILES = {

@@ -8,7 +8,8 @@ from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
 from lb.policy.members import read_member
 from lb.policy.plan import MemberFact
-from lb.site.reload import check_members_stay, interim_settings, reloaded_settings
+from lb.site.model import interim_settings
+from lb.site.reload import check_members_stay, reloaded_settings
 from tests.integration.lb.site.site_harness import ADMIN, OWN, SHOP
 
 ONE_ROUTE = {"routes": {SHOP: "shop"}}

@@ -14,12 +14,12 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.takeover.import_settings import Carried
+from lb.site.model import render_candidate
 from lb.site.verify import (
     Candidate,
     Check,
     Finding,
     carried_lines_validator,
-    render_candidate,
     require,
     verify,
 )
