@@ -91,8 +91,7 @@ class CommandHandlers:
         return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, **asdict(backends)))
 
     async def _roll_back(self, request: Request) -> Response:
-        if self._changes.is_user_managed:
-            reason = "haproxy.cfg is user-managed, so it cannot be rolled back: undo the edit in the file"
+        if reason := self._changes.mode.rollback_refusal:
             return error_response(HTTPStatus.CONFLICT, reason)
         wanted = request.path.removeprefix(ROLLBACK)
         await self._applier.wait_until_idle()  # a change in progress belongs in the history

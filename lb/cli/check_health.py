@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import CheckRequest, Proxy
+from lb.haproxy.render.lint import CheckAdvice
 from lb.policy.view import Servers
 from lb.site.verify import Finding
 
@@ -22,7 +23,7 @@ def check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator
 
 
 def try_health_checks(
-    rendered: ParsedConfig, backends: Sequence[str], servers: Servers, *, is_generated: bool
+    rendered: ParsedConfig, backends: Sequence[str], servers: Servers, advice: CheckAdvice
 ) -> Iterator[Finding]:
     """Send each backend's HTTP health check to its `servers`. Warn if all fail it, or only redirect it."""
     for backend in backends:
@@ -31,7 +32,7 @@ def try_health_checks(
         own = [server for name, server in servers.items() if name.backend == backend and server.address]
         addresses = [server.address for server in sorted(own, key=lambda server: not server.is_usable)]
         if request is not None and addresses:
-            yield _summarize(backend, request, try_check(request, addresses), is_generated=is_generated)
+            yield _summarize(backend, request, try_check(request, addresses), advice)
 
 
 def _may_be_grpc(proxy: Proxy) -> bool:
@@ -41,7 +42,7 @@ def _may_be_grpc(proxy: Proxy) -> bool:
 
 
 def _summarize(
-    backend: str, request: CheckRequest, statuses: Sequence[int | None], *, is_generated: bool
+    backend: str, request: CheckRequest, statuses: Sequence[int | None], advice: CheckAdvice
 ) -> Finding:
     host = "no Host header" if request.host is None else f"Host: {request.host}"
     check = f"the health check '{request.method} {request.path}' ({host})"
@@ -52,27 +53,16 @@ def _summarize(
         dict.fromkeys(f"status {status}" if status else "no HTTP response" for status in failed)
     )
     if not passed:
-        advice = [
-            f"with this check, every request gets status 503: correct health_check in {where}",
-            "if the application accepts only its own host names, as Django does, set health_check_host there",
-        ]
-        if None in statuses:
-            advice.append(
-                'if the application does not speak HTTP/1, as with gRPC, set health_check = "" there'
-            )
+        remedies = (*advice.failing, *advice.not_http) if None in statuses else advice.failing
         what = f"backend {backend}: all servers fail {check} with {reasons}"
-        return Finding(what, notes=tuple(advice) if is_generated else (), is_warning=True)
+        return Finding(what, notes=tuple(each.format(table=where) for each in remedies), is_warning=True)
     if all(status in _REDIRECTS for status in passed):
-        remedy = (
-            f"set health_check_https = true in {where}"
-            if is_generated
-            else "add 'hdr X-Forwarded-Proto https' to 'http-check send'"
-        )
-        advice = [
+        remedy = advice.redirected.format(table=where)
+        remedies = (
             "a redirect passes even if the application is broken: check a path that answers with 200",
             f"if the application redirects to HTTPS, as Django's SECURE_SSL_REDIRECT does, {remedy}",
-        ]
+        )
         what = f"backend {backend}: {check} gets only redirects (status {passed[0]})"
-        return Finding(what, notes=tuple(advice), is_warning=True)
+        return Finding(what, notes=remedies, is_warning=True)
     notes = (f"the other servers fail with {reasons}",) if reasons else ()
     return Finding(f"backend {backend}: {len(passed)} of {len(statuses)} servers pass {check}", notes=notes)

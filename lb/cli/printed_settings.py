@@ -8,11 +8,9 @@ from gossip.settings.dump import explain
 from gossip.settings.merge import Merged
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
-from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.settings.config import LbConfig
 from lb.site.load import needs_take_over, previewed_site
-from lb.site.model import effective_values
 
 
 def explain_balancer(merged: Merged[LbConfig]) -> Iterator[str]:
@@ -20,16 +18,13 @@ def explain_balancer(merged: Merged[LbConfig]) -> Iterator[str]:
     config = merged.config
     yield from explain(merged)
     try:
-        renderer = _find_renderer(config)
+        yield from _effective_values(config)
     except GossipError as error:
         yield f"# The values for haproxy.cfg are unknown: {error}".replace("\n", " ")
-        return
-    if renderer is not None:
-        yield from effective_values(config, renderer)
 
 
-def _find_renderer(config: LbConfig) -> Renderer | None:
-    """Return the renderer that ``gossip-lb run`` would use, or None for a user-managed haproxy.cfg."""
+def _effective_values(config: LbConfig) -> list[str]:
+    """Return the values that ``gossip-lb run`` would use, or none for a user-managed haproxy.cfg."""
     found, carried = FileOnDisk(None, None), None
     with suppress(GossipError):
         found = read_from_disk(ConfigFile(config.target, config.validator))
@@ -38,4 +33,4 @@ def _find_renderer(config: LbConfig) -> Renderer | None:
             found.content if config.take_over else b"", str(config.sockets.admin)
         ).carried
     with previewed_site(config, found, carried) as site:
-        return site.renderer if isinstance(site.renderer, Renderer) else None
+        return list(site.effective_values())

@@ -1,13 +1,12 @@
 """Owns the `Site` that is in effect. A reload, an edit and a renewal all end in `CurrentSite.install`.
 
 A reload and an edit first load a candidate and have it verified. If that fails, nothing changes.
+`lb.site.mode` has the steps that depend on whose file haproxy.cfg is.
 """
 
 import logging
-import os
 from collections.abc import Set
 from contextlib import suppress
-from pathlib import Path
 
 import trio
 
@@ -15,18 +14,11 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.tasks.reload import Accept, changed_keys
 from gossip.errors import ConfigError, GossipError
 from gossip.ipc.reload_bodies import ReloadResult
-from gossip.system.safe_read import read_bounded
 from lb.certificates.service import CertificateService
 from lb.controller import Controller
 from lb.haproxy.balancer import HAProxyBalancer
-from lb.haproxy.config.includes import FileSet
-from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
-from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
-from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
-from lb.haproxy.files.origin import FileOrigin, read_from_disk
-from lb.haproxy.process.inspection import master_user
+from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.sync.applier import ConfigApplier
-from lb.haproxy.sync.change_detector import has_same_user_lines
 from lb.haproxy.sync.restore import RestoredServers
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.decision import PlanStep
@@ -34,8 +26,7 @@ from lb.policy.health import Health
 from lb.policy.plan import Plan
 from lb.settings.config import LbConfig
 from lb.site.load import find_files, load_site
-from lb.site.mode import SiteMode
-from lb.site.model import Site, interim_settings, render_candidate
+from lb.site.model import Site
 from lb.site.reload import check_members_stay, reloaded_settings
 from lb.site.verify import STOP_A_RELOAD, Candidate, require
 from lb.system.file_watch import is_being_written
@@ -77,14 +68,11 @@ class CurrentSite:
         self._lock = trio.Lock()  # one reload or edit at a time
         self._is_taking_over = False  # the haproxy.cfg of another program stays until there is a server
         controller.on_decision.append(self._note_decision)
-        self._use_mode()
 
     def begin(self, restored: RestoredServers) -> None:
         """Start with the servers of the previous run."""
-        self._is_taking_over = restored.origin is FileOrigin.FOREIGN
+        self._is_taking_over = restored.origin.has_foreign_servers
         self._controller.start_from(restored.claims, is_replacing=self._is_taking_over)
-        if self.site.mode is SiteMode.IN_PLACE and restored.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED):
-            self._target.changes.expected = self.site.user_config  # the operator may have edited it since
 
     def _note_decision(self, step: PlanStep, _now: float) -> None:
         self._is_taking_over &= not step.after.servers
@@ -96,11 +84,11 @@ class CurrentSite:
         """
         self._certificates.use(site.certificates)
         before, self.site = self.site, site.with_certificates(self._certificates.published)
-        self._use_mode()
+        self._target.changes.use_mode(site.mode)
         self._applier.reconfigure(site.settings.deployment)
         if site.plan != before.plan:
             self._controller.reconfigure(site.plan)
-        if self._is_taking_over and site.mode is not SiteMode.IN_PLACE:
+        if self._is_taking_over and not site.mode.keeps_existing_lines:
             reason = None
         self._balancer.use_renderer(self.site.renderer, reason, self._controller.decisions.plan)
         self.installed.set()
@@ -113,15 +101,6 @@ class CurrentSite:
             self.site = site
         else:
             self.install(site, "certificates changed")
-
-    def _use_mode(self) -> None:
-        is_in_place = self.site.mode is SiteMode.IN_PLACE
-        self._target.changes.is_user_managed = is_in_place
-        self._target.file.haproxy_user = None if is_in_place else self._haproxy_user
-
-    def _haproxy_user(self) -> int | None:
-        settings = self.site.settings
-        return os.geteuid() if settings.start_haproxy else master_user(settings.sockets.existing_master())
 
     async def reload(self, fresh: LbConfig, accept: Accept) -> ReloadResult:
         """Apply the live settings of `fresh`. `accept` is called after the verification, before any change.
@@ -157,33 +136,21 @@ class CurrentSite:
             GossipError: the edit does not work, and nothing has changed.
         """
         async with self._lock:
-            if self.site.mode is SiteMode.IN_PLACE and not await self._has_new_user_lines():
+            mode = self.site.mode
+            if not await mode.has_new_edit(self._target, self._have_files_changed, self._applier.check_now):
                 self._applier.note_edit_result(None)  # the operator may have undone a rejected edit
                 return
             site = await self._verified(self.site.settings)
-            if site.mode is not self.site.mode:
-                path = self.site.user_config_path
+            path = mode.user_config_path
+            if site.mode.user_config_path != path:
                 raise ConfigError(
                     f"{path} is no longer your own haproxy.cfg: restore it, or reload gossip-lb"
                 )
             await self._install_loaded(site, "the operator edited the file")
 
-    async def _has_new_user_lines(self) -> bool:
-        """Return whether more than the managed blocks has changed. The applier restores edited blocks."""
-        content, files = await trio.to_thread.run_sync(self._read_in_place)
-        known, expected = self.site.files, self._target.changes.expected
-        if (files.others, files.is_known) != (known.others, known.is_known):
-            return True
-        if content == expected:
-            return False
-        self._applier.check_now()
-        return not has_same_user_lines(content, expected)
-
-    def _read_in_place(self) -> tuple[bytes, FileSet]:
-        path = Path(self.site.settings.config_path)
-        self._target.file.follow_link(path)
-        content = read_bounded(path, "configuration", MAX_CONFIG_BYTES)
-        return content, find_files(self.site.settings, self.site)
+    def _have_files_changed(self) -> bool:
+        known, files = self.site.files, find_files(self.site.settings, self.site)
+        return (files.others, files.is_known) != (known.others, known.is_known)
 
     async def _verified(self, settings: LbConfig) -> Site:
         check_members_stay(self.site.settings, settings, self._controller.decisions.members.values())
@@ -193,40 +160,21 @@ class CurrentSite:
         return site
 
     def _load(self, settings: LbConfig) -> Site:
-        if self.site.mode is SiteMode.IN_PLACE:
-            self._target.file.follow_link(Path(settings.config_path))
+        self.site.mode.follow_link(self._target.file)
         found = read_from_disk(self._target.file)
         return load_site(settings, found, self._agent, self.site, service=self._certificates)
 
     def _verify(self, site: Site, plan: Plan) -> None:
-        file, running, path = self._target.file, self._applier.running, site.user_config_path
+        file, running, path = self._target.file, self._applier.running, site.mode.user_config_path
         if path is not None and is_being_written(path):
             raise ConfigError(f"another process is still writing {path}: try again when it has finished")
-        in_use = running.content if running else self.site.user_config or file.read()
-        require(Candidate(site, file, render_candidate(site, plan), in_use), STOP_A_RELOAD)
-        edit, expected = self._edit_in(site), self._target.changes.expected
-        if not (edit and expected and has_managed_block(edit)):
-            return
-        if extract_managed_lines(edit) != extract_managed_lines(expected):
-            if site.settings.on_foreign_edit is OnForeignEdit.HOLD:
-                raise ConfigError(
-                    "the edit changes lines inside a block that gossip-lb manages (see --on-foreign-edit)"
-                )
-            back_up_edit(file, expected, edit)
-
-    def _edit_in(self, site: Site) -> bytes | None:
-        """Return haproxy.cfg as `site` has read it, if the operator has changed their own lines in it."""
-        if site.mode is not SiteMode.IN_PLACE:
-            return None
-        is_same = has_same_user_lines(site.user_config, self._target.changes.expected)
-        return None if is_same else site.user_config
+        in_use = running.content if running else self.site.mode.user_config or file.read()
+        require(Candidate(site, file, site.render_candidate(plan), in_use), STOP_A_RELOAD)
+        site.mode.check_edit(self._target)
 
     async def _install_loaded(self, site: Site, reason: str) -> None:
         await self._balancer.prepare_renderer(site.renderer, await self._controller.replanned(site.plan))
-        if (edit := self._edit_in(site)) is not None:
-            self._target.changes.accept_edit(edit)
-        if site.mode is SiteMode.IN_PLACE:  # a symbolic link may have changed
-            self._target.haproxy.use_state_file(site.settings.sockets.state_file)
+        site.mode.accept_edit(self._target)
         self._applier.note_edit_result(None)
         if site.plan.backends[0] != self.site.plan.backends[0]:
             # Members that name no backend move now. Their new backend must not start without them.
@@ -236,8 +184,8 @@ class CurrentSite:
 
     async def _add_backends(self, site: Site) -> None:
         """Add the new backends of `site` before their routes, which may take requests from other routes."""
-        settings = interim_settings(self.site, site)
-        if settings is None or self.site.mode is not SiteMode.GENERATED:
+        settings = self.site.interim_settings(site)
+        if settings is None:
             return
         added = {*settings.backends} - {*self.site.settings.backends}
         with suppress(GossipError):  # the old template may be gone; `site` works nevertheless

@@ -23,7 +23,7 @@ from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
 from lb.daemon.reloads import Reloads, SettingsSource
-from lb.daemon.startup import open_site, prepare_files, write_managed_blocks
+from lb.daemon.startup import open_site, prepare_files
 from lb.daemon.supervision import make_supervisor, start_of, stop_haproxy
 from lb.daemon.traffic import TrafficTask
 from lb.daemon.watch import EditWatcher
@@ -42,7 +42,6 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.peers.cache import read_peer_cache, seeds, update_peer_cache
 from lb.peers.drain_store import DrainStore, FullError
 from lb.settings.loader import Settings
-from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.state_files.directory import SwapError
 
@@ -83,7 +82,7 @@ class Daemon:
         self._outages = OutageMonitor(haproxy, self._note_start)
         self._supervisor = make_supervisor(config, haproxy, self._prepare_start, self._outages.note_exit)
         trigger = DecisionTrigger()
-        target = SyncTarget(file, haproxy, review=trigger.review)
+        target = SyncTarget(file, haproxy, site.mode, review=trigger.review)
         self._applier = applier = ConfigApplier(
             target, config.deployment, self._record_applied, lambda: self._supervisor.last_alert
         )
@@ -111,14 +110,13 @@ class Daemon:
         self._watcher = EditWatcher(current, applier, target.changes)
         self._settings, self._digest = settings, source.digest
         self._control_plane: ControlPlane | None = None  # needs the agent
-        self._origin = FileOrigin.NOWHERE
-        self._unwritten: bytes | None = None  # the operator's file with its managed blocks
+        self._origin: FileOrigin  # of the file that `prepare` has found
         self._haproxy_ready = trio.Event()  # HAProxy responds, or another process supervises it
 
     async def prepare(self) -> None:
         """Restore the state of the previous run, and check that HAProxy can be started."""
         config = self._settings.lb
-        restored, self._unwritten = await trio.to_thread.run_sync(self._restore)
+        restored = await trio.to_thread.run_sync(self._restore)
         if config.start_haproxy:
             try:
                 await self._supervisor.check()
@@ -131,7 +129,7 @@ class Daemon:
         cached = await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file)
         self._reloads.extra_seeds = seeds(cached, restored.claims)
 
-    def _restore(self) -> tuple[RestoredServers, bytes | None]:
+    def _restore(self) -> RestoredServers:
         self._applier.restore_freeze()
         try:
             self._core.drains.load()
@@ -139,7 +137,7 @@ class Daemon:
             log.warning("cannot read the drained servers", extra={"reason": str(error)})
         self._controller.drain(self._core.drains.members)
         is_frozen = self._applier.freeze is not None
-        return prepare_files(self.current.site, self._core.target.file, self._haproxy, is_frozen=is_frozen)
+        return prepare_files(self.current.site, self._core.target, is_frozen=is_frozen)
 
     async def run(
         self,
@@ -174,8 +172,7 @@ class Daemon:
     def _prepare_start(self) -> None:
         try:
             self._haproxy.reset_state_file()
-            if self.current.site.mode is SiteMode.IN_PLACE:
-                self._fallback.install_fallback()
+            self.current.site.mode.install_fallback(self._core.target.file)
         except (HAProxyError, SwapError) as error:  # HAProxy must start even if the state files are unusable
             log.warning("cannot prepare haproxy's start", extra={"reason": str(error)})
 
@@ -188,14 +185,12 @@ class Daemon:
         config = self._settings.lb
         log.info("configuration file inspected", extra={"file": config.target, "origin": self._origin.value})
         if not config.start_haproxy:
-            if self._origin is FileOrigin.NOWHERE:
+            if self._origin.is_first_start:
                 # HAProxy could not start without the file. Any change during its start would need a reload.
                 await self._haproxy.wait_ready()
             self._haproxy_ready.set()
             return
-        content, self._unwritten = self._unwritten, None
-        if content is not None:
-            await trio.to_thread.run_sync(write_managed_blocks, self.current.site, self._core.target, content)
+        await trio.to_thread.run_sync(self.current.site.mode.finish_start, self._core.target.changes)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._supervisor.run)
             # HAProxy needs a moment before it can report which configuration it runs.

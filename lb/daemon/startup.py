@@ -2,29 +2,26 @@
 
 import logging
 import os
+from collections.abc import Sequence
 from contextlib import suppress
 
 from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
 from lb.certificates.service import CertificateService
-from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
 from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
-from lb.haproxy.files.origin import FileOnDisk, FileOrigin, read_from_disk
-from lb.haproxy.process.inspection import files_read_by
+from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.takeover.take_over import take_over
-from lb.policy.plan import make_plan
+from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import Settings, backends_by_service
 from lb.site.load import load_site, open_certificates
 from lb.site.lost_lines import lost_frontends
-from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.site.verify import STOP_A_START, Candidate, carried_lines_validator, require
 from lb.state_files.directory import SwapError
@@ -87,24 +84,24 @@ def _lock(config: LbConfig, file: ConfigFile) -> None:
         log.error("haproxy's file stays as it is: it cannot be replaced now", extra={"reason": problem})
 
 
-def prepare_files(
-    site: Site, file: ConfigFile, haproxy: HAProxy, *, is_frozen: bool
-) -> tuple[RestoredServers, bytes | None]:
-    """Make sure that HAProxy can be started with `file`.
-
-    Return the servers of the previous run, and the content for `write_managed_blocks` if it is needed.
+def prepare_files(site: Site, target: SyncTarget, *, is_frozen: bool) -> RestoredServers:
+    """Make sure that HAProxy can be started with haproxy.cfg. Return the servers of the previous run.
 
     Raises:
         ConfigError: a directory is missing, or the site cannot be rendered.
         SwapError: HAProxy rejects the initial configuration, or it cannot be written.
     """
+    file, haproxy = target.file, target.haproxy
     restored = restore_servers(file, site.plan)
     must_write = _must_write(site.settings, file, is_frozen=is_frozen)
-    servers = restored.claims if must_write or site.mode is SiteMode.IN_PLACE else ()
-    content = site.renderer.render(make_plan(servers, site.plan).plan)
+
+    def render(servers: Sequence[Registration] = restored.claims) -> bytes:
+        return site.renderer.render(make_plan(servers, site.plan).plan)
+
+    content = render() if must_write else render(())
     require(Candidate(site, file, content), STOP_A_START)
-    if site.mode is not SiteMode.GENERATED and not site.settings.sockets.state_file.is_file():
-        try:  # A missing state file is a warning, which ``zero-warning`` makes an error.
+    if site.lacks_state_file:
+        try:
             haproxy.reset_state_file()
         except HAProxyError as error:
             raise ConfigError(str(error)) from error
@@ -119,57 +116,19 @@ def prepare_files(
             if may_lack_lua:  # no restart would help
                 raise ConfigError(str(error)) from error
             raise
-    elif site.mode is SiteMode.IN_PLACE:
-        return restored, _check_in_place(site, file, content)
-    return restored, None
+    else:
+        site.mode.prepare_start(target, site.files, render)
+    return restored
 
 
 def _must_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
     """Return whether haproxy.cfg must be written before HAProxy reads it. Save a copy of damaged content."""
     found = read_from_disk(file)
-    if found.origin is FileOrigin.OURS and not is_frozen:
+    if found.is_intact and not is_frozen:
         return has_unusable_ipv6(found.content or b"")  # otherwise HAProxy could not start
-    if found.origin is not FileOrigin.REPAIRED or found.content is None:
+    if not found.is_repairable or found.content is None:
         return found.content is None
     if config.on_foreign_edit is OnForeignEdit.HOLD or is_frozen:
         return False
     back_up_edit(file, found.good, found.content)
     return True
-
-
-def _check_in_place(site: Site, file: ConfigFile, wanted: bytes) -> bytes | None:
-    """Validate the operator's haproxy.cfg. Return `wanted` if gossip-lb must write it to start HAProxy.
-
-    Raises:
-        ConfigError: the file does not work, and there is nothing else to start HAProxy with.
-    """
-    config = site.settings
-    if not site.files.is_known and not listeners(wanted, site.files.variables):
-        return None  # it may be one of several files, and invalid on its own
-    if config.start_haproxy and wanted == site.user_config:
-        return None
-    try:
-        file.validate(wanted)
-    except RejectedError as error:
-        is_running = bool(files_read_by(config.sockets.existing_master()))
-        if config.start_haproxy and not is_running and file.read_good() is None:
-            raise ConfigError(f"cannot start haproxy with {file.target}: {error}") from error
-        extra = {"file": file.target, "reason": str(error)}
-        log.error("haproxy refuses its file: it could not be started again", extra=extra)  # noqa: TRY400
-    except SwapError as error:
-        log.warning("cannot try the configuration", extra={"reason": str(error)})
-    else:
-        return wanted if config.start_haproxy else None
-    return None
-
-
-def write_managed_blocks(site: Site, target: SyncTarget, content: bytes) -> None:
-    """Replace the operator's haproxy.cfg with the validated `content`, unless the file has changed since.
-
-    Call this only once the agent runs, so that a start that fails leaves the file as it was.
-    """
-    try:
-        target.file.swap(content, may_replace=(site.user_config,), should_validate=False)
-        target.changes.expected = content
-    except SwapError as error:
-        log.warning("cannot try the configuration", extra={"reason": str(error)})

@@ -1,6 +1,6 @@
 """Passes edits of the operator's haproxy.cfg to `CurrentSite`, without a signal.
 
-`lb.haproxy.sync.change_detector` handles manual edits of the lines that gossip-lb manages.
+`lb.site.mode` explains what each kind of edit does, also one of the lines that gossip-lb manages.
 
 The other files that HAProxy reads are watched too, because they can change what the managed blocks must
 contain. After a rejected edit, HAProxy keeps its configuration, and the file stays as the operator left it.
@@ -20,7 +20,6 @@ from lb.daemon.current_site import CurrentSite
 from lb.haproxy.process.inspection import running_master
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.change_detector import ChangeDetector
-from lb.site.mode import SiteMode
 from lb.system.file_watch import WatchedFiles, is_being_written, stamps_of
 
 log = logging.getLogger("lb")
@@ -46,11 +45,11 @@ class EditWatcher:
     async def run(self) -> None:
         """Apply edits until cancelled."""
         while True:
-            path = self._current.site.user_config_path
+            path = self._current.site.mode.user_config_path
             async with trio.open_nursery() as nursery:
                 if path is not None:
                     nursery.start_soon(self._watch, path)
-                while self._current.site.user_config_path == path:
+                while self._current.site.mode.user_config_path == path:
                     await self._current.installed.wait()
                 nursery.cancel_scope.cancel()
 
@@ -59,7 +58,8 @@ class EditWatcher:
         with WatchedFiles(watched_paths, fingerprint, POLL_INTERVAL) as files:
             first = await files.poll()
             has_unread_files = bool(self._files) and not self._current.site.files.is_known
-            must_compare = has_unread_files or self._current.site.mode is SiteMode.IN_PLACE
+            # The operator may have edited their own haproxy.cfg since the site was loaded.
+            must_compare = has_unread_files or self._current.site.mode.keeps_existing_lines
             known, retry_at = None if must_compare else first, math.inf
             while True:
                 known, retry_at = await files.settled_change(known, retry_at, self._note_writing), math.inf

@@ -52,7 +52,7 @@ def make_renderer(
     warnings: list[str] = []
     prints_https = template is None or "check_rules" in template
     prints_host = prints_https or "health_check_host" in (template or "")
-    if prints_host and not found.is_user_managed:
+    if prints_host and found.generated_content is not None:
         render = _keep_working_checks(config, render, previous, warnings, prints_https=prints_https)
     if not prints_https:
         warnings += (

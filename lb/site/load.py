@@ -22,7 +22,7 @@ from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.config.managed_block import has_managed_block
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE, configured_servers
 from lb.haproxy.files.config_file import GOOD_NAME
-from lb.haproxy.files.origin import FileOnDisk, FileOrigin
+from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import environment, files_read_by
 from lb.haproxy.render.https import redirects_in
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
@@ -33,7 +33,7 @@ from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.validation import WILDCARDS
 from lb.settings.config import LbConfig
 from lb.site.host_facts import make_renderer
-from lb.site.mode import SiteMode
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 from lb.site.model import Site, https_of
 
 _USED_WITH_ANY_FILE = ("retry_non_idempotent",)
@@ -57,12 +57,10 @@ def load_site(
     Raises:
         ConfigError: a file cannot be read or used, or the operator's own lines would be lost.
     """
-    template = settings.read_plain_template()
-    mode = choose_mode(settings, found, is_template_plain=template is not None)
-    user_config = found.content if mode is SiteMode.IN_PLACE else template
+    mode = choose_mode(settings, found, settings.read_plain_template())
     renderer: ConfigRenderer
     certificates = None
-    if user_config is None:
+    if mode.user_config is None:
         try:
             files = find_files(settings, previous)
         except ConfigError:
@@ -75,10 +73,10 @@ def load_site(
         renderer = generated.with_https(https_of(settings, certificates))
     else:
         files = find_files(settings, previous)
-        renderer, warnings = _user_config_renderer(settings, mode, user_config, files)
+        renderer, warnings = _user_config_renderer(settings, mode.user_config, files, mode.digest_variable)
     plan = settings.plan() if agent is None else with_agent_listeners(agent, settings.plan())
     plan = _with_static_entries(plan, renderer, files)
-    return Site(settings, mode, renderer, plan, files, user_config, certificates, warnings)
+    return Site(settings, mode, renderer, plan, files, certificates, warnings)
 
 
 @contextmanager
@@ -97,7 +95,7 @@ def open_certificates(
     """Return a service that continues from the previous run. With `scratch`, it writes only there."""
     target = settings.target
     configs = target, target.with_name(GOOD_NAME)
-    latest = found.content if found.origin is FileOrigin.OURS else found.good
+    latest = found.content if found.is_intact else found.good
     redirected = redirects_in(latest or b"")
     return CertificateService(target.parent, scratch, configs=configs, redirected=redirected)
 
@@ -160,7 +158,7 @@ def _with_static_entries(plan: PlanConfig, renderer: ConfigRenderer, files: File
 
 
 def _user_config_renderer(
-    config: LbConfig, mode: SiteMode, content: bytes, files: FileSet
+    config: LbConfig, content: bytes, files: FileSet, variable: str
 ) -> tuple[ManagedBlockRenderer, tuple[str, ...]]:
     """Return the renderer for the operator's haproxy.cfg, and a warning for each setting that it ignores."""
     path = config.template or config.config_path
@@ -190,7 +188,6 @@ def _user_config_renderer(
             f"{tables[0]} has no effect on {path}, except for max_unavailable, eject and wait_for_server: "
             "write its other settings into that file"
         )
-    variable = MANAGED_BLOCK_DIGEST_VARIABLE if mode is SiteMode.IN_PLACE else DIGEST_VARIABLE
     try:
         renderer = ManagedBlockRenderer(
             content,
@@ -211,8 +208,10 @@ def _user_config_renderer(
     )
 
 
-def choose_mode(settings: LbConfig, found: FileOnDisk, *, is_template_plain: bool) -> SiteMode:
-    """Return the mode for `settings` and the haproxy.cfg that was `found`.
+def choose_mode(
+    settings: LbConfig, found: FileOnDisk, plain_template: bytes | None
+) -> GeneratedConfig | InPlaceConfig:
+    """Return the mode for `settings` and the haproxy.cfg that was `found`. No other function decides it.
 
     Raises:
         ConfigError: the operator's own lines would be lost.
@@ -222,20 +221,20 @@ def choose_mode(settings: LbConfig, found: FileOnDisk, *, is_template_plain: boo
         good = target.with_name(GOOD_NAME)
         raise ConfigError(f"{target} is gone: restore it (haproxy ran {good}), or remove both")
     if _is_in_place(settings, found):
-        return SiteMode.IN_PLACE
+        return InPlaceConfig(settings, found.content or b"")
     if has_managed_block(found.content or b"") and not settings.template and not settings.take_over:
         raise ConfigError(
             f"{target} was generated from your own haproxy.cfg: start with that --template again, "
             "with --backend NAME to keep the file's current lines, or with --take-over to replace them"
         )
-    if found.is_user_managed and not settings.take_over:
+    if found.user_content is not None and not settings.take_over:
         raise ConfigError(rejection_message(target))
-    return SiteMode.PLAIN_TEMPLATE if is_template_plain else SiteMode.GENERATED
+    return GeneratedConfig(settings, plain_template)
 
 
 def needs_take_over(settings: LbConfig, found: FileOnDisk) -> bool:
     """Return whether `settings` would replace a haproxy.cfg that the operator has written."""
-    return found.is_user_managed and not _is_in_place(settings, found)
+    return found.user_content is not None and not _is_in_place(settings, found)
 
 
 def _is_in_place(settings: LbConfig, found: FileOnDisk) -> bool:
@@ -244,5 +243,5 @@ def _is_in_place(settings: LbConfig, found: FileOnDisk) -> bool:
     This also applies to a file that was generated from a plain ``--template`` once that flag is omitted,
     because the operator's lines then exist only in that file.
     """
-    has_user_lines = found.is_user_managed or has_managed_block(found.content or b"")
+    has_user_lines = found.user_content is not None or has_managed_block(found.content or b"")
     return has_user_lines and settings.names_backend and not settings.take_over and not settings.template

@@ -9,7 +9,6 @@ from lb.haproxy.render.https import is_https_line
 from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
 from lb.haproxy.render.waiting import NEEDS_RESPONSE
 from lb.policy.plan import make_plan
-from lb.site.mode import SiteMode
 from lb.site.model import Site
 
 _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
@@ -18,13 +17,13 @@ _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 
 def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
     """Return the frontend lines in `found` that came from another template, or from other settings."""
-    config = site.settings
-    if found.content is None or found.is_user_managed or config.template or site.mode is SiteMode.IN_PLACE:
+    config, content = site.settings, found.generated_content
+    if content is None or config.template or site.mode.keeps_existing_lines:
         return ()
     kept = {key for key, _ in _frontend_lines(site.renderer.render(make_plan((), site.plan).plan))}
     # Earlier versions and custom templates write each route as a rule of its own.
     kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
-    lost = (line for key, line in _frontend_lines(found.content) if key not in kept)
+    lost = (line for key, line in _frontend_lines(content) if key not in kept)
     # The lines for HTTPS depend on the certificates, which change without the settings.
     return tuple(line for line in lost if not (config.https_listen and is_https_line(line)))
 

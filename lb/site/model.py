@@ -1,41 +1,41 @@
-"""`Site`: everything that haproxy.cfg is rendered from, apart from the servers."""
+"""`Site`: everything that haproxy.cfg is rendered from, apart from the servers.
 
-from collections.abc import Iterator
+The renderer is a Jinja2 template, or the operator's own lines plus managed blocks. This module answers the
+questions that depend on which of the two it is. `lb.site.mode` says whose file haproxy.cfg is.
+"""
+
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
+from gossip.errors import GossipError
 from gossip.text.toml_writer import inline_text
 from lb.certificates.published import Published
 from lb.haproxy.config.includes import FileSet
+from lb.haproxy.files.config_file import ValidationTimeoutError
+from lb.haproxy.render import lint
 from lb.haproxy.render.https import Https
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import Plan, PlanConfig
 from lb.settings.config import LbConfig
 from lb.settings.loader import RENDER_ONLY
-from lb.site.mode import SiteMode
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 
 
 class Site(Struct, frozen=True):
     """The result of `lb.site.load.load_site`."""
 
     settings: LbConfig
-    mode: SiteMode
+    mode: GeneratedConfig | InPlaceConfig
     renderer: ConfigRenderer
     plan: PlanConfig  # which members become servers; it knows the site's own listeners and static servers
     files: FileSet  # the other configuration files that HAProxy loads
-    user_config: bytes | None  # the content of `user_config_path`
     certificates: Published | None  # None without HTTPS
     warnings: tuple[str, ...]  # the settings that cannot be applied as written, each with the reason
-
-    @property
-    def user_config_path(self) -> Path | None:
-        """The haproxy.cfg that the operator edits, or None if the file comes from a Jinja2 template."""
-        if self.mode is SiteMode.GENERATED:
-            return None
-        return Path(self.settings.config_path if self.mode is SiteMode.IN_PLACE else self.settings.template)
 
     @property
     def eject_settings(self) -> dict[str, bool]:
@@ -49,6 +49,94 @@ class Site(Struct, frozen=True):
             return self
         renderer = self.renderer.with_https(https_of(self.settings, certificates))
         return replace(self, renderer=renderer, certificates=certificates)
+
+    def interim_settings(self, fresh: "Site") -> LbConfig | None:
+        """Return the settings plus the new HTTP backends of `fresh`, or None if no request moves to those."""
+        if not (isinstance(self.renderer, Renderer) and isinstance(fresh.renderer, Renderer)):
+            return None  # the operator's file does the routing
+        before, after = self.settings, fresh.settings
+        added = [name for name in after.http_backends if name not in before.backends]
+        moves_requests = before.routes != after.routes or before.backends[0] != after.backends[0]
+        if not (added and moves_requests):
+            return None
+        # The new backends get their health checks now, although their routes come later.
+        tables = {name: table for name, table in fresh.renderer.config.backend.items() if name in added}
+        backends = type(before.backends)((*before.backends, *added))
+        return replace(before, backends=backends, backend=before.backend | tables)
+
+    def render_candidate(self, plan: Plan | None) -> bytes:
+        """Render the file to verify, with sample servers unless the operator's lines may name `plan`'s.
+
+        Raises:
+            ConfigError: the template does not work with servers.
+        """
+        if isinstance(self.renderer, Renderer):
+            return check_template(self.renderer, self.plan, str(self.settings.sockets.admin))
+        # A managed block adds the admin socket, unless another of HAProxy's files defines it.
+        return check_template(self.renderer, self.plan) if plan is None else self.renderer.render(plan)
+
+    def explain_rejection(self, error: GossipError, validate: Callable[[bytes, Path | None], object]) -> str:
+        """Return why HAProxy has rejected a candidate. `validate` takes a content and the name to show."""
+        if self.mode.user_config is None or isinstance(error, ValidationTimeoutError):
+            return f"cannot use the {'template' if self.settings.template else 'settings'}: {error}"
+        try:  # The file as the operator wrote it has other line numbers.
+            validate(self.mode.user_config, self.mode.user_config_path)
+        except GossipError as own_error:
+            return str(own_error)
+        return str(error)
+
+    @property
+    def new_sockets(self) -> tuple[Path, ...]:
+        """The sockets of an HAProxy that gossip-lb starts, or else the one that a managed block may add."""
+        sockets = self.settings.sockets
+        if self.settings.start_haproxy:
+            return sockets.master, sockets.admin
+        return (sockets.admin,) if isinstance(self.renderer, ManagedBlockRenderer) else ()
+
+    @property
+    def lacks_state_file(self) -> bool:
+        """Whether the state file is missing. The operator's ``zero-warning`` would make that an error."""
+        has_user_lines = isinstance(self.renderer, ManagedBlockRenderer)
+        return has_user_lines and not self.settings.sockets.state_file.is_file()
+
+    def describe_blocks(self) -> Iterator[tuple[str, tuple[str, ...]]]:
+        """Yield a line and notes on what gossip-lb adds to the operator's lines, if there are such lines."""
+        if isinstance(self.renderer, ManagedBlockRenderer):
+            what = f"{self.mode.user_config_path} can take a managed block, and all your lines are kept"
+            yield what, lint.advise(self.renderer)
+
+    @property
+    def check_advice(self) -> lint.CheckAdvice:
+        """Where the operator corrects a health check: in their own file, or in the settings."""
+        return lint.SETTINGS_ADVICE if isinstance(self.renderer, Renderer) else lint.FILE_ADVICE
+
+    def health_check_note(self, plan: Plan) -> str:
+        """Return a note that names the HTTP backends of `plan` with only a TCP health check, or ""."""
+        if isinstance(self.renderer, ManagedBlockRenderer):
+            return lint.health_check_note(self.renderer.proxies, plan, self.check_advice)
+        return lint.health_check_note(lint.rendered_backends(self.renderer, plan), plan, self.check_advice)
+
+    def effective_values(self) -> Iterator[str]:
+        """Yield the values that a Jinja2 template gets, as comments for ``--print-config``."""
+        config, renderer = self.settings, self.renderer
+        if not isinstance(renderer, Renderer):
+            return
+        render = renderer.config.effective
+        yield from ("", "# In effect, including defaults and the values that a take-over imported:")
+        for key, value in to_builtins(render).items():
+            is_shown = key not in (*RENDER_ONLY, "written_keys") and value is not None
+            if key == "close_spread_time" and not render.is_set(key):
+                yield f"# haproxy.{key} is not set"
+            elif is_shown:
+                yield f"# haproxy.{key} = {inline_text(value)}"
+        for name in config.backends:
+            for key, value in to_builtins(render.settings_of(name)).items():
+                yield f"# backend.{name}.{key} = {inline_text(value)}"
+        for key, value in to_builtins(config.effective_https or {}).items():
+            if value is not None:
+                yield f"# https.{key} = {inline_text(value)}"
+        ports = ", ".join(map(str, sorted(renderer.host.ipv6_ports)))
+        yield f"# Ports on which :PORT includes IPv6: {ports or 'none'}"
 
 
 def https_of(settings: LbConfig, certificates: Published | None) -> Https | None:
@@ -64,47 +152,3 @@ def https_of(settings: LbConfig, certificates: Published | None) -> Https | None
         certificates.found.automatic_hosts,
         certificates.redirects,
     )
-
-
-def render_candidate(site: Site, plan: Plan | None) -> bytes:
-    """Render the file to verify, with sample servers unless the operator's lines may name those of `plan`.
-
-    Raises:
-        ConfigError: the template does not work with servers.
-    """
-    if site.mode is SiteMode.GENERATED or plan is None:
-        return check_template(site.renderer, site.plan, str(site.settings.sockets.admin))
-    return site.renderer.render(plan)
-
-
-def interim_settings(running: Site, fresh: Site) -> LbConfig | None:
-    """Return the `running` settings plus the new HTTP backends, or None if no request can move to those."""
-    before, after = running.settings, fresh.settings
-    added = [name for name in after.http_backends if name not in before.backends]
-    moves_requests = before.routes != after.routes or before.backends[0] != after.backends[0]
-    if not (added and moves_requests and isinstance(fresh.renderer, Renderer)):
-        return None
-    # The new backends get their health checks now, although their routes come later.
-    tables = {name: table for name, table in fresh.renderer.config.backend.items() if name in added}
-    backends = type(before.backends)((*before.backends, *added))
-    return replace(before, backends=backends, backend=before.backend | tables)
-
-
-def effective_values(config: LbConfig, renderer: Renderer) -> Iterator[str]:
-    """Yield the values that the template gets, as comments for ``--print-config``."""
-    render = renderer.config.effective
-    yield from ("", "# In effect, including defaults and the values that a take-over imported:")
-    for key, value in to_builtins(render).items():
-        is_shown = key not in (*RENDER_ONLY, "written_keys") and value is not None
-        if key == "close_spread_time" and not render.is_set(key):
-            yield f"# haproxy.{key} is not set"
-        elif is_shown:
-            yield f"# haproxy.{key} = {inline_text(value)}"
-    for name in config.backends:
-        for key, value in to_builtins(render.settings_of(name)).items():
-            yield f"# backend.{name}.{key} = {inline_text(value)}"
-    for key, value in to_builtins(config.effective_https or {}).items():
-        if value is not None:
-            yield f"# https.{key} = {inline_text(value)}"
-    ports = ", ".join(map(str, sorted(renderer.host.ipv6_ports)))
-    yield f"# Ports on which :PORT includes IPv6: {ports or 'none'}"

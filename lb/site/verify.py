@@ -16,7 +16,7 @@ from gossip.errors import ConfigError, GossipError
 from gossip.text.escape import one_line
 from lb.certificates.published import Published
 from lb.haproxy.api.reload_state import EMPTY_STATE
-from lb.haproxy.files.config_file import ConfigFile, ValidationTimeoutError
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.render.lint import ring_notes
@@ -24,7 +24,6 @@ from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import make_plan
 from lb.settings.config import LbConfig
-from lb.site.mode import SiteMode
 from lb.site.model import Site
 from lb.status.certificates import uncovered_hosts
 
@@ -95,27 +94,14 @@ def _check_syntax(candidate: Candidate) -> Finding:
     try:
         warnings = validate(content)
     except GossipError as error:
-        if site.user_config is None or isinstance(error, ValidationTimeoutError):
-            return Finding(
-                what, f"cannot use the {'template' if site.settings.template else 'settings'}: {error}"
-            )
-        problem = str(error)
-        try:  # The file as the operator wrote it has other line numbers.
-            validate(site.user_config)
-        except GossipError as own_error:
-            problem = str(own_error).replace(str(file.target), str(site.user_config_path))
-        return Finding(what, problem)
+        return Finding(what, site.explain_rejection(error, validate))
     rings = ring_notes((content, *(other.content for other in site.files.others)))
     return Finding(what, notes=(*(f"haproxy warns: {line}" for line in warnings), *rings))
 
 
 def _check_socket_directories(site: Site) -> Iterator[Finding]:
     """Yield each missing directory. HAProxy would only say that it cannot bind a socket."""
-    settings = site.settings
-    sockets = [settings.sockets.master] if settings.start_haproxy else []
-    if settings.start_haproxy or site.mode is not SiteMode.GENERATED:  # a managed block may add this socket
-        sockets.append(settings.sockets.admin)
-    for directory in dict.fromkeys(socket.parent for socket in sockets if not socket.parent.is_dir()):
+    for directory in dict.fromkeys(path.parent for path in site.new_sockets if not path.parent.is_dir()):
         problem = f"haproxy cannot create its socket: create the directory {directory}"
         yield Finding(f"sockets and state can be created in {directory}", problem)
 
@@ -171,12 +157,16 @@ def carried_lines_validator(file: ConfigFile, settings: LbConfig) -> Callable[[C
     return find_error
 
 
-def _validate(file: ConfigFile, settings: LbConfig, content: bytes) -> tuple[str, ...]:
+def _validate(
+    file: ConfigFile, settings: LbConfig, content: bytes, shown_as: Path | None = None
+) -> tuple[str, ...]:
     """Call `ConfigFile.validate`, also before the first start has created the state file."""
     if settings.sockets.state_file.exists():
-        return file.validate(content)
+        return file.validate(content, shown_as)
     with TemporaryDirectory() as directory:
         # A missing state file causes a warning, which `zero-warning` turns into an error.
         state = Path(directory, "state")
         state.write_bytes(EMPTY_STATE)
-        return file.validate(content.replace(str(settings.sockets.state_file).encode(), bytes(state)))
+        return file.validate(
+            content.replace(str(settings.sockets.state_file).encode(), bytes(state)), shown_as
+        )

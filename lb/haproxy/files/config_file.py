@@ -67,15 +67,13 @@ class ConfigFile:
 
     Attributes:
         files: the directory, for the files next to the target.
-        haproxy_user: set if the target is generated. Returns the ID of the user as which HAProxy reads the
-            target, or None if that user is unknown.
     """
 
     def __init__(self, target: Path, validator: Validator) -> None:
         # A rename onto a symbolic link would replace the link: use the file that it points to.
         self.target = Path(os.path.realpath(target))
         self.files = Directory(self.target.parent, self._set_permissions)
-        self.haproxy_user: Callable[[], int | None] | None = None
+        self._haproxy_user: Callable[[], int | None] | None = None
         self._validator = validator
         self._lost: tuple[str, ...] = ()  # attributes that could not be copied to the last candidate
         self._is_exposed = False  # whether the log has said that other users can read a password
@@ -158,8 +156,10 @@ class ConfigFile:
         """
         return self.files.read(name, MAX_CONFIG_BYTES)
 
-    def validate(self, content: bytes) -> tuple[str, ...]:
+    def validate(self, content: bytes, shown_as: Path | None = None) -> tuple[str, ...]:
         """Validate `content` with HAProxy and return HAProxy's warnings. The target is not changed.
+
+        Messages call the file `shown_as`, which is the target by default.
 
         Raises:
             RejectedError: `content` is invalid.
@@ -168,7 +168,7 @@ class ConfigFile:
         with self.files.candidate(
             self.target.name, _within_limit(with_installed_script(content))
         ) as candidate:
-            self._validate(candidate)
+            self._validate(candidate, shown_as)
         return self._validator.warnings
 
     def swap(
@@ -266,12 +266,19 @@ class ConfigFile:
                 return path
         raise SwapError(f"cannot keep a copy of {self.target}: all backup names are in use")
 
+    def hide_passwords_except_from(self, haproxy_user: Callable[[], int | None] | None) -> None:
+        """Hide a password in the target from now on. With None, the target keeps its permissions.
+
+        `haproxy_user` returns the ID of the user as which HAProxy reads the target, or None if it is unknown.
+        """
+        self._haproxy_user = haproxy_user
+
     def hide_password(self) -> None:
         """Take other users' access away from a generated target that has a password, or else log a warning.
 
         A swap does so too, but only if HAProxy's user is known at that moment.
         """
-        if self.haproxy_user is None:
+        if self._haproxy_user is None:
             return
         was_exposed, self._is_exposed = self._is_exposed, not self._hide_existing(self.target.name)
         if self._is_exposed and not was_exposed:
@@ -303,7 +310,7 @@ class ConfigFile:
             return True
         if name != self.target.name:
             return hide_from_others(fd, reader=found.st_uid)
-        reader = None if self.haproxy_user is None else self.haproxy_user()
+        reader = None if self._haproxy_user is None else self._haproxy_user()
         return reader is not None and hide_from_others(fd, reader=reader)
 
     def _set_permissions(self, fd: int, name: str, content: bytes) -> None:
@@ -319,9 +326,9 @@ class ConfigFile:
             os.close(old)
         self._hide(fd, name, content)
 
-    def _validate(self, candidate: Path) -> None:
+    def _validate(self, candidate: Path, shown_as: Path | None = None) -> None:
         try:
-            problem = self._validator.check(candidate, shown_as=self.target)
+            problem = self._validator.check(candidate, shown_as=shown_as or self.target, replaces=self.target)
         except TimeoutError as error:
             raise ValidationTimeoutError(str(error)) from None
         if problem is not None:

@@ -23,6 +23,16 @@ class FileOrigin(Enum):
     SHARED = "somebody else wrote it, and this program the marked lines"
     FOREIGN = "somebody else wrote it"
 
+    @property
+    def is_first_start(self) -> bool:
+        """Whether there is neither a file, nor a copy from which to restore it."""
+        return self is FileOrigin.NOWHERE
+
+    @property
+    def has_foreign_servers(self) -> bool:
+        """Whether the file exists, and gossip-lb has written none of its servers."""
+        return self is FileOrigin.FOREIGN
+
 
 class FileOnDisk(Struct, frozen=True):
     """The content of haproxy.cfg and of the last known good file. None means that the file is missing."""
@@ -48,9 +58,24 @@ class FileOnDisk(Struct, frozen=True):
         return FileOrigin.SHARED if has_managed_block(content) else FileOrigin.FOREIGN
 
     @property
-    def is_user_managed(self) -> bool:
-        """Whether the file is user-managed, with or without managed blocks."""
-        return self.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED)
+    def user_content(self) -> bytes | None:
+        """The content if the operator has written the file, with or without managed blocks."""
+        return self.content if self.origin in (FileOrigin.FOREIGN, FileOrigin.SHARED) else None
+
+    @property
+    def generated_content(self) -> bytes | None:
+        """The content if gossip-lb has generated the file, even if it was edited afterwards."""
+        return self.content if self.user_content is None else None
+
+    @property
+    def is_intact(self) -> bool:
+        """Whether the file is exactly as gossip-lb has generated it."""
+        return self.origin is FileOrigin.OURS
+
+    @property
+    def is_repairable(self) -> bool:
+        """Whether the file is damaged or missing, and the last known good file can replace it."""
+        return self.origin is FileOrigin.REPAIRED
 
     @property
     def left(self) -> bytes | None:

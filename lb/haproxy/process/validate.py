@@ -71,15 +71,16 @@ class Validator:
         self._is_haproxy = is_haproxy
         self.warnings: tuple[str, ...] = ()  # the warnings for the last accepted candidate
 
-    def check(self, candidate: Path, *, shown_as: Path) -> str | None:
+    def check(self, candidate: Path, *, shown_as: Path, replaces: Path | None = None) -> str | None:
         """Return None if the command accepts `candidate`. Otherwise return the reason as one line.
 
-        The reason refers to the real file, `shown_as`, instead of the temporary `candidate`.
+        The reason refers to the real file, `shown_as`, instead of the temporary `candidate`. Among
+        HAProxy's files, `candidate` takes the place of `replaces`, which is `shown_as` by default.
 
         Raises:
             TimeoutError: the command did not finish in time, and was killed.
         """
-        files = self._files_for(candidate, shown_as)
+        files = self._files_for(candidate, replaces or shown_as)
         command = self._command_for(candidate, files)
         deadline = monotonic() + self.timeout
         if self._is_haproxy and not any(map(_may_configure_http_client, files)):

@@ -1,7 +1,8 @@
 """Notes for the operator about a configuration: what gossip-lb adds, and what should be improved."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import STATE_KEYWORDS
@@ -21,31 +22,50 @@ _SPREAD = "close-spread-time"
 _IDLE_CLOSE = ("option", "idle-close-on-response")
 
 
+class CheckAdvice(NamedTuple):
+    """How to correct a health check. ``{table}`` stands for the backend's table in the settings."""
+
+    only_tcp: str
+    redirected: str
+    failing: tuple[str, ...] = ()
+    not_http: tuple[str, ...] = ()
+
+
+FILE_ADVICE = CheckAdvice(
+    only_tcp=f"add 'option httpchk GET PATH' for {_ANY_PAGE}, and 'http-check send hdr Host NAME' {_IF_HOST}",
+    redirected="add 'hdr X-Forwarded-Proto https' to 'http-check send'",
+)
+SETTINGS_ADVICE = CheckAdvice(
+    only_tcp=f"in [lb.backend.NAME], set health_check to the path of {_ANY_PAGE}, and health_check_host "
+    f"{_IF_HOST}; then run 'gossip-lb check' to try the check before you reload",
+    redirected="set health_check_https = true in {table}",
+    failing=(
+        "with this check, every request gets status 503: correct health_check in {table}",
+        f"{_IF_HOST}, as Django does, set health_check_host there",
+    ),
+    not_http=('if the application does not speak HTTP/1, as with gRPC, set health_check = "" there',),
+)
+
+
 def advise(renderer: ManagedBlockRenderer) -> tuple[str, ...]:
     """Return notes about each managed backend, and about settings that make reloads drop requests."""
     notes = [note for name in renderer.protections for note in _backend_notes(renderer, name)]
     return (*notes, *_reload_notes(renderer.file))
 
 
-def health_check_note(renderer: ConfigRenderer, plan: Plan) -> str:
+def health_check_note(proxies: Mapping[str, Proxy], plan: Plan, advice: CheckAdvice) -> str:
     """Return a note that names the HTTP backends of `plan` with only a TCP health check, or ""."""
-    if isinstance(renderer, ManagedBlockRenderer):
-        proxies = renderer.proxies
-        advice = (
-            f"add 'option httpchk GET PATH' for {_ANY_PAGE}, and 'http-check send hdr Host NAME' {_IF_HOST}"
-        )
-    else:
-        file = UserConfig(renderer.render(plan.emptied()))
-        try:
-            proxies = {name: file.proxy(name) for name in file.backends}
-        except ConfigError:  # unlike a user-managed file, a template may have backends in .if blocks
-            return ""
-        advice = (
-            f"in [lb.backend.NAME], set health_check to the path of {_ANY_PAGE}, and health_check_host "
-            f"{_IF_HOST}; then run 'gossip-lb check' to try the check before you reload"
-        )
     found = [b.name for b in plan.backends if b.name in proxies and _has_only_tcp_check(proxies[b.name])]
-    return f"no HTTP check in backend {', '.join(found)}: {advice}" if found else ""
+    return f"no HTTP check in backend {', '.join(found)}: {advice.only_tcp}" if found else ""
+
+
+def rendered_backends(renderer: ConfigRenderer, plan: Plan) -> Mapping[str, Proxy]:
+    """Return the backends that a template renders for `plan`, or none if they are in ``.if`` blocks."""
+    file = UserConfig(renderer.render(plan.emptied()))
+    try:
+        return {name: file.proxy(name) for name in file.backends}
+    except ConfigError:
+        return {}
 
 
 def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:

@@ -5,7 +5,6 @@ from itertools import pairwise
 from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
 from lb.haproxy.config.parser import sections
-from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 
@@ -28,18 +27,17 @@ def sample(config: PlanConfig) -> Plan:
     return plan_members(facts, rules).plan
 
 
-def check_template(renderer: ConfigRenderer, config: PlanConfig, admin_socket: str) -> bytes:
+def check_template(renderer: ConfigRenderer, config: PlanConfig, admin_socket: str = "") -> bytes:
     """Render the file with sample servers, verify it and return it.
 
     Raises:
         ConfigError: the file cannot be rendered, depends on members outside its ``server`` lines, or has no
-            Runtime API socket.
+            Runtime API socket at `admin_socket`, if that is given.
     """
     plan = sample(config)
     content = renderer.render(plan)
     findings = list(renderer.inspect(content, plan))
-    # A user-managed file gets the socket added, unless another of HAProxy's files defines it.
-    if not isinstance(renderer, ManagedBlockRenderer) and not _has_admin_socket(content, admin_socket):
+    if admin_socket and not _has_admin_socket(content, admin_socket):
         findings.append(
             f"it has no admin socket: add 'stats socket {admin_socket} mode 660 level admin' to global"
         )

@@ -41,7 +41,7 @@ from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ChangedError, RejectedError, ValidationTimeoutError, content_digest
 from lb.haproxy.process.port_check import find_unbindable
-from lb.haproxy.sync.change_detector import has_same_user_lines
+from lb.haproxy.sync.change_detector import Recovery
 from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
 from lb.haproxy.sync.next_action import (
     TIMEOUT_RETRY_DELAY,
@@ -370,9 +370,9 @@ class ConfigApplier:
     async def _write_file(
         self, present: bytes | None, this_round: _Round, *, needs_reload: bool
     ) -> float | None:
-        desired = this_round.desired
-        newer = self.desired if self.desired is not desired and self._target.changes.is_user_managed else None
-        if newer is not None and not has_same_user_lines(desired.content, newer.content):
+        desired, mode = this_round.desired, self._target.changes.mode
+        newest = self.desired or desired
+        if newest is not desired and mode.would_undo_edit(desired.content, newest.content):
             return 0.0  # an edit was accepted during this round, and only the newer configuration has it
         try:
             if needs_reload:
@@ -412,14 +412,13 @@ class ConfigApplier:
         except SwapError as error:
             return self._reject(desired, f"swap failed: {error}", error)
         except HAProxyError as error:
-            is_user_managed = target.changes.is_user_managed
-            if is_user_managed and (await target.changes.inspect_file(desired.content))[0] != desired.content:
-                # The operator has edited haproxy.cfg again, so HAProxy read that edit and not `desired`.
+            recovery = await target.changes.mode.recovery(target.changes, desired.content)
+            if recovery is Recovery.START_OVER:
                 return 0.0
             alert = self._last_alert()
             delay = self._reject(desired, f"{error}; haproxy says: {alert}" if alert else str(error), error)
-            self._state = replace(self._state, needs_rollback=not is_user_managed)
-            return delay if is_user_managed else None
+            self._state = replace(self._state, needs_rollback=recovery is Recovery.ROLL_BACK)
+            return None if self._state.needs_rollback else delay
         return await self._confirm(this_round)
 
     async def _roll_back(self, this_round: _Round) -> float:

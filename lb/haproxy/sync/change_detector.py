@@ -6,17 +6,18 @@ has that content backed up before gossip-lb may replace it. It also saves and lo
 they were changed through HAProxy's socket.
 
 In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never undone.
-`lb.daemon.watch` validates and applies such an edit.
+`lb.site.mode` decides which kind an edit is, and explains what follows from it.
 """
 
 import logging
-from enum import Enum
+from enum import Enum, auto
+from typing import Protocol
 
 import trio
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.managed_block import has_managed_block, remove_managed_blocks
+from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.edit_backup import RUNTIME, back_up_edit
 from lb.haproxy.files.origin import FileOnDisk
@@ -51,17 +52,48 @@ class ExternalChange(Struct, frozen=True):
         return f"{self.kind.value}: {self.detail}" if self.detail else self.kind.value
 
 
-class ChangeDetector:
-    """Watches one haproxy.cfg. If the file `is_user_managed`, only its managed blocks are gossip-lb's."""
+class Recovery(Enum):
+    """What follows a failed reload."""
 
-    def __init__(self, file: ConfigFile, *, is_user_managed: bool) -> None:
-        self.is_user_managed = is_user_managed
+    ROLL_BACK = auto()  # restore the last configuration that worked, and retry later
+    KEEP_FILE = auto()  # retry later
+    START_OVER = auto()  # HAProxy has read another content, so the failure says nothing
+
+
+class FileMode(Protocol):
+    """What differs between a generated and a user-managed haproxy.cfg. `lb.site.mode` implements both."""
+
+    rollback_refusal: str  # why an operator may not roll back, or ""
+
+    def protect_passwords(self, file: ConfigFile, /) -> None:
+        """Tell `file` whether it may change its permissions to hide a password."""
+
+    def classify(self, content: bytes | None, expected: bytes | None, /) -> ChangeKind:
+        """Return the kind of a `content` that differs from `expected`."""
+
+    def would_undo_edit(self, older: bytes, newest: bytes, /) -> bool:
+        """Return whether writing `older` would remove an accepted edit, which only `newest` has."""
+
+    async def recovery(self, changes: "ChangeDetector", failed: bytes, /) -> Recovery:
+        """Return what follows a failed reload of `failed`."""
+
+
+class ChangeDetector:
+    """Watches one haproxy.cfg, whose `mode` says which lines are gossip-lb's."""
+
+    def __init__(self, file: ConfigFile, mode: FileMode) -> None:
         self.expected: bytes | None = None  # what haproxy.cfg should contain; None until it is inspected
         self._file = file
         self._saved: tuple[bytes | None, ...] = ()  # edited contents that may be replaced without loss
         self._last_change: ExternalChange | None = None
         self._logged_difference = ""
         self._block_losses = 0
+        self.use_mode(mode)
+
+    def use_mode(self, mode: FileMode) -> None:
+        """Treat the file according to `mode` from now on."""
+        self.mode = mode
+        mode.protect_passwords(self._file)
 
     @property
     def has_pending_edit(self) -> bool:
@@ -102,6 +134,11 @@ class ChangeDetector:
         self.expected = content
         return swapped
 
+    def swap_validated(self, before: bytes, content: bytes) -> None:
+        """Replace `before` with a `content` that HAProxy has accepted. Blocks, and raises as `swap` does."""
+        self._file.swap(content, may_replace=(before,), should_validate=False)
+        self.expected = content
+
     def accept_edit(self, content: bytes) -> None:
         """Allow `content` to be replaced, because the next configuration includes the operator's edit."""
         self.expected = content
@@ -118,27 +155,16 @@ class ChangeDetector:
             if content == known:
                 self.expected = known  # unlike the copy from the disk, this object is quick to look up
                 return known, None
-        return content, ExternalChange(self._classify(content))
-
-    def _classify(self, content: bytes | None) -> ChangeKind:
-        if self.is_user_managed:
-            if not has_same_user_lines(content, self.expected):
-                return ChangeKind.USER_EDIT
-            if content is not None and not has_managed_block(content):
-                self._note_removed_blocks(content)
-                return ChangeKind.BLOCKS_REMOVED
-        if content not in self._saved:
-            back_up_edit(self._file, self.expected, content)
+        kind = self.mode.classify(content, self.expected)
+        if kind is not ChangeKind.USER_EDIT and content not in self._saved:
+            if kind is ChangeKind.BLOCKS_REMOVED:
+                self._note_removed_blocks()  # adding them again loses no line, so no copy is saved
+            else:
+                back_up_edit(self._file, self.expected, content)
             self._saved = (content,)
-        if content is None:
-            return ChangeKind.REMOVED
-        return ChangeKind.EDITED if content else ChangeKind.EMPTIED
+        return content, ExternalChange(kind)
 
-    def _note_removed_blocks(self, content: bytes) -> None:
-        """Allow the managed blocks to be added again. That loses no line, so no copy is saved."""
-        if content in self._saved:
-            return
-        self._saved = (content,)
+    def _note_removed_blocks(self) -> None:
         self._block_losses += 1
         if self._block_losses == TOOL_SUSPECTED_AFTER:
             do = "make the tool write another file, and pass that file as --template"

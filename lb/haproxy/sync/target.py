@@ -11,7 +11,7 @@ from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.admin_states import AdminStates
 from lb.haproxy.sync.certificate_files import CertificateFiles
-from lb.haproxy.sync.change_detector import ChangeDetector, ExternalChange
+from lb.haproxy.sync.change_detector import ChangeDetector, ExternalChange, FileMode
 from lb.haproxy.sync.next_action import ApplierSettings, Observation
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig
@@ -28,12 +28,14 @@ class SyncTarget:
         admin_states: which servers are drained.
     """
 
-    def __init__(self, file: ConfigFile, haproxy: HAProxy, *, review: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self, file: ConfigFile, haproxy: HAProxy, mode: FileMode, *, review: Callable[[], Awaitable[None]]
+    ) -> None:
         """Create the owners. `AdminStates` explains `review`."""
         store = WorkerRecordStore(file)
         self.file = file
         self.haproxy = haproxy
-        self.changes = ChangeDetector(file, is_user_managed=False)
+        self.changes = ChangeDetector(file, mode)
         self.running = RunningConfig(file, haproxy, store)
         self.certificates = CertificateFiles(file, haproxy)
         self.admin_states = AdminStates(haproxy, store, review)

@@ -52,13 +52,13 @@ def take_over(
     Raises:
         SwapError: the file cannot be read, or the backup cannot be written.
     """
-    found = read_from_disk(file)
-    if found.content is None or not found.is_user_managed:
+    content = read_from_disk(file).user_content
+    if content is None:
         return None
-    adoption = keep_accepted(import_settings(found.content, admin_socket), refuse)
+    adoption = keep_accepted(import_settings(content, admin_socket), refuse)
     for loss in adoption.lost[:MAX_LOGGED_LOSSES]:
         log.warning("not carried over", extra={"file": file.target, "what": str(loss)})
-    backup = file.back_up(found.content, BACKUP)
+    backup = file.back_up(content, BACKUP)
     file.write_sibling(CARRIED_NAME, msgspec.json.format(msgspec.json.encode(adoption.carried)) + b"\n")
     extra = {"file": file.target, "copy": backup, "lost": len(adoption.lost)}
     log.warning("foreign configuration file taken over", extra={"event": "lb.take_over", **extra})

@@ -16,7 +16,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
 from lb.site.load import choose_mode
-from lb.site.mode import SiteMode
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.haproxy.bind_harness import listening
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import balancing, lb_config, prepare
@@ -383,15 +383,15 @@ async def test_unmark_leaves_a_working_static_file(
 def test_generated_file_stays_fully_generated(site: HAProxySite) -> None:
     site.config.write_bytes(site.content({}))
 
-    def mode(**more: object) -> SiteMode:
+    def mode(**more: object) -> type:
         config = lb_config(site, **more)
         found = read_from_disk(ConfigFile(site.config, config.validator))
-        return choose_mode(config, found, is_template_plain=False)
+        return type(choose_mode(config, found, None))
 
-    assert mode(**FLAGS) is SiteMode.GENERATED
+    assert mode(**FLAGS) is GeneratedConfig
     write(site)
-    assert mode(**FLAGS) is SiteMode.IN_PLACE
-    assert mode(**FLAGS, take_over=True) is SiteMode.GENERATED
-    assert mode(backends=("web",)) is SiteMode.IN_PLACE, "the default's name, but given"
+    assert mode(**FLAGS) is InPlaceConfig
+    assert mode(**FLAGS, take_over=True) is GeneratedConfig
+    assert mode(backends=("web",)) is InPlaceConfig, "the default's name, but given"
     with pytest.raises(ConfigError, match="gossip-lb did not write it"):
         mode(listen=())

@@ -126,7 +126,7 @@ async def test_a_symbolic_link_is_followed_to_each_new_release(site: HAProxySite
         assert (two / ".lb.state").exists()
         release("three")
         assert not (await scene.reload(**FLAGS)).rejected
-        assert b"release three" in scene.balancer.current.site.user_config
+        assert b"release three" in scene.balancer.current.site.mode.user_config
 
 
 async def test_a_reload_replaces_a_file_that_is_taken_over_only_once_there_is_a_server(site) -> None:

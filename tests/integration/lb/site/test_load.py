@@ -69,8 +69,8 @@ def test_harmless_setting_that_the_operators_file_ignores_gets_a_warning(host, t
 
 
 def test_file_from_a_plain_template_counts_as_generated_and_a_file_in_place_does_not(host):
-    assert on_disk(rendered(host.in_place())).is_user_managed
-    assert not on_disk(rendered(host.from_plain_template())).is_user_managed
+    assert on_disk(rendered(host.in_place())).user_content
+    assert on_disk(rendered(host.from_plain_template())).generated_content
 
 
 def test_operators_default_weight_applies_unless_there_is_a_weight_tag(host):

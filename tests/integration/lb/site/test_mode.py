@@ -5,7 +5,7 @@ import pytest
 from gossip.errors import ConfigError
 from lb.haproxy.files.origin import FileOnDisk
 from lb.site.load import load_site, needs_take_over
-from lb.site.mode import SiteMode
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.site.site_harness import NOTHING, OWN, TEMPLATE, Host, on_disk, rendered
 
 FILES = {
@@ -35,33 +35,29 @@ def situation(host: Host, file: str, given: str):
 
 
 @pytest.mark.parametrize(
-    ("file", "given", "mode"),
+    ("file", "given", "mode", "watched"),
     [
-        ("no file", "", SiteMode.GENERATED),
-        ("own", "backend", SiteMode.IN_PLACE),
-        ("no file", "backend", SiteMode.GENERATED),
-        ("no file", "plain", SiteMode.PLAIN_TEMPLATE),
-        ("no file", "jinja", SiteMode.GENERATED),
-        ("generated", "backend", SiteMode.GENERATED),
-        ("deleted generated", "", SiteMode.GENERATED),
-        ("own", "backend take-over", SiteMode.GENERATED),
-        ("own with servers", "backend", SiteMode.IN_PLACE),
-        ("own that haproxy ran", "backend", SiteMode.IN_PLACE),
-        ("deleted own", "plain", SiteMode.PLAIN_TEMPLATE),
-        ("from a plain template", "backend", SiteMode.IN_PLACE),
-        ("from a plain template", "backend plain", SiteMode.PLAIN_TEMPLATE),
-        ("from a plain template", "take-over", SiteMode.GENERATED),
+        ("no file", "", GeneratedConfig, None),
+        ("own", "backend", InPlaceConfig, "haproxy.cfg"),
+        ("no file", "backend", GeneratedConfig, None),
+        ("no file", "plain", GeneratedConfig, "plain.cfg"),
+        ("no file", "jinja", GeneratedConfig, None),
+        ("generated", "backend", GeneratedConfig, None),
+        ("deleted generated", "", GeneratedConfig, None),
+        ("own", "backend take-over", GeneratedConfig, None),
+        ("own with servers", "backend", InPlaceConfig, "haproxy.cfg"),
+        ("own that haproxy ran", "backend", InPlaceConfig, "haproxy.cfg"),
+        ("deleted own", "plain", GeneratedConfig, "plain.cfg"),
+        ("from a plain template", "backend", InPlaceConfig, "haproxy.cfg"),
+        ("from a plain template", "backend plain", GeneratedConfig, "plain.cfg"),
+        ("from a plain template", "take-over", GeneratedConfig, None),
     ],
 )
-def test_mode_follows_from_the_file_and_the_flags(host, file, given, mode):
+def test_mode_follows_from_the_file_and_the_flags(host, file, given, mode, watched):
     site = load_site(*situation(host, file, given))
-    assert site.mode is mode
-    assert (b"frontend www" in rendered(site)) == (mode is not SiteMode.GENERATED)
-    edited_by_operator = {
-        SiteMode.IN_PLACE: host.config,
-        SiteMode.PLAIN_TEMPLATE: host.directory / "plain.cfg",
-    }
-    assert site.user_config_path == edited_by_operator.get(mode)
+    assert type(site.mode) is mode
+    assert (b"frontend www" in rendered(site)) == (watched is not None)
+    assert site.mode.user_config_path == (watched and host.directory / watched)
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,6 @@ from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
 from lb.policy.members import read_member
 from lb.policy.plan import MemberFact
-from lb.site.model import interim_settings
 from lb.site.reload import check_members_stay, reloaded_settings
 from tests.integration.lb.site.site_harness import ADMIN, OWN, SHOP
 
@@ -69,7 +68,7 @@ def test_new_backend_gets_its_health_check_before_its_route(host):
         'backend.shop.balance = "first"\nbackend.web.health_check = "/up"',
         routes={SHOP: "shop", "www.example.com": "web"},
     )
-    interim = interim_settings(running, fresh)
+    interim = running.interim_settings(fresh)
     assert interim.routes == running.settings.routes
     assert interim.backends == ("shop", "web")
     assert interim.backend["shop"].balance == "leastconn"
@@ -78,7 +77,7 @@ def test_new_backend_gets_its_health_check_before_its_route(host):
 
 
 def test_new_default_backend_is_added_before_it_gets_requests(host):
-    interim = interim_settings(host.generated(), host.generated(backends=("app", "web")))
+    interim = host.generated().interim_settings(host.generated(backends=("app", "web")))
     assert interim.backends == ("web", "app")
 
 
@@ -94,4 +93,4 @@ def test_new_default_backend_is_added_before_it_gets_requests(host):
     ],
 )
 def test_other_reloads_take_one_step(host, fresh):
-    assert interim_settings(host.generated(), fresh(host)) is None
+    assert host.generated().interim_settings(fresh(host)) is None

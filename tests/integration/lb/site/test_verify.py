@@ -14,7 +14,6 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.takeover.import_settings import Carried
-from lb.site.model import render_candidate
 from lb.site.verify import (
     Candidate,
     Check,
@@ -51,9 +50,9 @@ def findings(site, check: Check) -> list[Finding]:
 
 def test_candidate_has_sample_servers_unless_the_operators_lines_may_name_the_real_ones(host):
     generated, own = host.generated(), host.in_place()
-    assert b"server check-0-0 " in render_candidate(generated, plan_of(generated, 8000))
-    assert b"server check-0-0 " in render_candidate(own, None)
-    assert render_candidate(own, plan_of(own, 8000)) == rendered(own, 8000)
+    assert b"server check-0-0 " in generated.render_candidate(plan_of(generated, 8000))
+    assert b"server check-0-0 " in own.render_candidate(None)
+    assert own.render_candidate(plan_of(own, 8000)) == rendered(own, 8000)
 
 
 def test_only_the_requested_checks_run(host):

@@ -11,6 +11,8 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier, DesiredConfig
 from lb.haproxy.sync.target import SyncTarget
+from lb.settings.config import LbConfig
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -25,11 +27,16 @@ async def no_history(_config: ParsedConfig, _reason: str, _is_new: bool) -> int:
     return 0
 
 
+def mode_of(site: HAProxySite, *, is_user_managed: bool = False) -> GeneratedConfig | InPlaceConfig:
+    settings = LbConfig(config_path=str(site.config), master_socket=str(site.sockets.master))
+    return InPlaceConfig(settings, b"") if is_user_managed else GeneratedConfig(settings)
+
+
 def sync_target(
     site: HAProxySite, file: ConfigFile | None = None, review=trio.lowlevel.checkpoint
 ) -> SyncTarget:
     file = file or ConfigFile(site.config, Validator())
-    return SyncTarget(file, site.haproxy, review=review)
+    return SyncTarget(file, site.haproxy, mode_of(site), review=review)
 
 
 def make_applier(target: SyncTarget, settings: ApplierSettings = QUICK, last_alert=str) -> ConfigApplier:

@@ -7,12 +7,15 @@ from lb.haproxy.files import edit_backup
 from lb.haproxy.files.config_file import MAX_COPIES, ChangedError, ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.change_detector import ChangeDetector, ChangeKind
+from lb.settings.config import LbConfig
+from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.log_events import logged
 
 USER_LINES = b"frontend www\n    bind 127.0.0.1:8080\nbackend web\n"
 MANAGED = USER_LINES + f"    {BEGIN}\n    server a 127.0.0.1:1\n    {END}\n".encode()
 DESIRED = MANAGED.replace(b"server a", b"server b")
 EDITED = MANAGED.replace(b"server a", b"server c")
+GENERATED, IN_PLACE = GeneratedConfig(LbConfig()), InPlaceConfig(LbConfig(), USER_LINES)
 
 
 @pytest.fixture
@@ -36,18 +39,16 @@ def backups(file):
 
 @pytest.mark.trio
 @pytest.mark.parametrize(
-    ("is_user_managed", "content", "kind", "change"),
+    ("mode", "content", "kind", "change"),
     [
-        (False, USER_LINES, ChangeKind.EDITED, "edited"),
-        (False, b"", ChangeKind.EMPTIED, "emptied"),
-        (False, None, ChangeKind.REMOVED, "removed"),
-        (True, EDITED, ChangeKind.EDITED, "edited"),
+        (GENERATED, USER_LINES, ChangeKind.EDITED, "edited"),
+        (GENERATED, b"", ChangeKind.EMPTIED, "emptied"),
+        (GENERATED, None, ChangeKind.REMOVED, "removed"),
+        (IN_PLACE, EDITED, ChangeKind.EDITED, "edited"),
     ],
 )
-async def test_an_edit_is_logged_once_each_time_it_is_made(
-    file, caplog, is_user_managed, content, kind, change
-):
-    detector = ChangeDetector(file, is_user_managed=is_user_managed)
+async def test_an_edit_is_logged_once_each_time_it_is_made(file, caplog, mode, content, kind, change):
+    detector = ChangeDetector(file, mode)
     for _ in range(2):
         caplog.clear()
         assert await inspect(detector, file, MANAGED) is None
@@ -64,7 +65,7 @@ async def test_an_edit_is_logged_once_each_time_it_is_made(
 @pytest.mark.trio
 @pytest.mark.parametrize("content", [MANAGED + b"# mine\n", MANAGED.replace(END.encode(), b""), None])
 async def test_an_edit_of_the_users_lines_is_pending_and_needs_no_backup(file, content):
-    detector = ChangeDetector(file, is_user_managed=True)
+    detector = ChangeDetector(file, IN_PLACE)
     await inspect(detector, file, MANAGED)
     assert await inspect(detector, file, content) is ChangeKind.USER_EDIT
     assert detector.has_pending_edit
@@ -78,7 +79,7 @@ async def test_an_edit_of_the_users_lines_is_pending_and_needs_no_backup(file, c
 @pytest.mark.trio
 @pytest.mark.haproxy
 async def test_removed_blocks_are_added_again_and_the_second_removal_blames_a_tool(file, caplog):
-    detector = ChangeDetector(file, is_user_managed=True)
+    detector = ChangeDetector(file, IN_PLACE)
     await inspect(detector, file, MANAGED)
     for blamed_files in ([], [file.target], []):
         caplog.clear()
@@ -99,7 +100,7 @@ async def test_removed_blocks_are_added_again_and_the_second_removal_blames_a_to
 
 @pytest.mark.trio
 async def test_changed_servers_are_logged_once_each_time_they_change(file, caplog):
-    detector = ChangeDetector(file, is_user_managed=False)
+    detector = ChangeDetector(file, GENERATED)
     for _ in range(2):
         caplog.clear()
         for _ in range(2):
@@ -112,7 +113,7 @@ async def test_changed_servers_are_logged_once_each_time_they_change(file, caplo
 
 @pytest.mark.trio
 async def test_an_edit_that_cannot_be_backed_up_is_reported_with_the_reason(file):
-    detector = ChangeDetector(file, is_user_managed=False)
+    detector = ChangeDetector(file, GENERATED)
     await inspect(detector, file, MANAGED)
     for number in range(MAX_COPIES):
         (file.directory / f"haproxy.cfg.edited-{number}").touch()

@@ -26,7 +26,7 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_record import read_record
 from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged, messages
-from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained
+from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained, mode_of
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.integration.lb.sync.runtime_update_harness import names
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
@@ -102,8 +102,9 @@ async def rounds_of(
         async with site.running(content):
             file.open()
             review = trio.lowlevel.checkpoint
-            target = SyncTarget(file, site.haproxy, review=review)
-            target.changes.is_user_managed = is_user_managed
+            target = SyncTarget(
+                file, site.haproxy, mode_of(site, is_user_managed=is_user_managed), review=review
+            )
             rounds = Rounds(site, target, settings)
             if is_confirmed:
                 await rounds.apply(content, "start")
@@ -293,7 +294,9 @@ async def test_rollback_also_reloads_a_worker_that_differs_from_the_last_good_fi
 
 async def test_unreachable_haproxy_is_no_rejection_and_the_file_stays_current(site, caplog) -> None:
     site.haproxy = HAProxy(site.sockets, reload_timeout=0.01)
-    target = SyncTarget(ConfigFile(site.config, ACCEPT_ALL), site.haproxy, review=trio.lowlevel.checkpoint)
+    target = SyncTarget(
+        ConfigFile(site.config, ACCEPT_ALL), site.haproxy, mode_of(site), review=trio.lowlevel.checkpoint
+    )
     rounds = Rounds(site, target, SLOW_RELOADS)
     for content in (site.content({"a": 1}), site.content({"a": 2})):
         await rounds.apply(content)
@@ -497,7 +500,7 @@ async def test_failed_render_or_edit_is_a_problem_until_it_is_corrected_and_chan
 
 async def test_reasons_of_waiting_configurations_are_joined_up_to_a_limit(site: HAProxySite) -> None:
     file = ConfigFile(site.config, ACCEPT_ALL)
-    target = SyncTarget(file, site.haproxy, review=trio.lowlevel.checkpoint)
+    target = SyncTarget(file, site.haproxy, mode_of(site), review=trio.lowlevel.checkpoint)
     applier = Rounds(site, target, SETTINGS).applier
     for reason, settled_in in (("x", 1.0), ("y" * MAX_REASON_LENGTH, 3.0), ("z", 2.0)):
         applier.want(desired(b"", reason, settled_in))

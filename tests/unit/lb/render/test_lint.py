@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.haproxy.render.lint import advise, health_check_note
+from lb.haproxy.render.lint import FILE_ADVICE, SETTINGS_ADVICE, advise, health_check_note, rendered_backends
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
@@ -53,24 +53,27 @@ PAGE = "for a page that every healthy server answers with 200"
     ],
 )
 def test_backend_with_only_a_tcp_check_is_reported(text: str, is_named: bool) -> None:
-    found = health_check_note(ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()), plan("a"))
+    found = health_check_note(
+        ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig()).proxies, plan("a"), FILE_ADVICE
+    )
     do = f"no HTTP check in backend nodes: add 'option httpchk GET PATH' {PAGE}"
     do += ", and 'http-check send hdr Host NAME' if the application accepts only its own host names"
     assert found == (do if is_named else "")
 
 
+def template_note(renderer: Renderer) -> str:
+    return health_check_note(rendered_backends(renderer, plan("a")), plan("a"), SETTINGS_ADVICE)
+
+
 def test_advice_for_the_template_names_the_health_check_setting() -> None:
     config = RenderConfig(frontends=(Frontend(backend="nodes"),))
-    note = health_check_note(Renderer(config), plan("a"))
+    note = template_note(Renderer(config))
     assert note.startswith("no HTTP check in backend nodes: in [lb.backend.NAME], set health_check to")
     assert "health_check_host" in note
     assert "run 'gossip-lb check'" in note
     asking = RenderConfig(frontends=(Frontend(backend="nodes"),), health_check="GET /health")
-    assert health_check_note(Renderer(asking), plan("a")) == ""
-    assert (
-        health_check_note(Renderer(config, default_template().replace("mode http", "mode tcp")), plan("a"))
-        == ""
-    )
+    assert template_note(Renderer(asking)) == ""
+    assert template_note(Renderer(config, default_template().replace("mode http", "mode tcp"))) == ""
 
 
 def test_template_with_conditional_backends_gets_no_advice() -> None:
@@ -78,10 +81,10 @@ def test_template_with_conditional_backends_gets_no_advice() -> None:
     template = default_template().replace(
         "backend {{ backend.name }}\n", ".if defined(X)\nbackend {{ backend.name }}\n"
     )
-    assert health_check_note(Renderer(config, template + ".endif\n"), plan("a")) == ""
+    assert template_note(Renderer(config, template + ".endif\n")) == ""
 
 
 def test_backend_that_the_template_lacks_gets_no_note() -> None:
     config = RenderConfig(frontends=(Frontend("http", (":80",), "nodes"),))
     template = "global\n    setenv LB_DIGEST {{ digest }}\nbackend other\n    mode http\n"
-    assert health_check_note(Renderer(config, template), plan("a")) == ""
+    assert template_note(Renderer(config, template)) == ""

@@ -30,4 +30,5 @@ CASES = {
 def test_origin_follows_from_both_files(content, good, origin, left, server_source):
     found = FileOnDisk(content, good)
     assert (found.origin, found.left, found.server_source) == (origin, left, server_source)
-    assert found.is_user_managed is (content in (SHARED, FOREIGN))
+    expected = (content, None) if content in (SHARED, FOREIGN) else (None, content)
+    assert (found.user_content, found.generated_content) == expected
