@@ -40,6 +40,7 @@ def defines(source: str, qualified: str) -> bool:
 def test_the_paths_are_found():
     assert set(PATHS) == {
         "A changed setting reaches haproxy.cfg",
+        "The operator edits haproxy.cfg",
         "A suspicion rule",
         "Wire of a ping",
         "An alive changes state",
