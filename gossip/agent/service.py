@@ -37,7 +37,6 @@ from gossip.agent.supervise import keep_running
 from gossip.agent.tasks.address_watch import watch_machine_address
 from gossip.agent.tasks.name_conflict import NameConflictVote
 from gossip.agent.tasks.reload import Accept, Load, LoadedSettings, Reloader, accept_alone
-from gossip.agent.tasks.signals import receive_signals
 from gossip.agent.tasks.startup_join import join_at_start, report_rejoin, report_start
 from gossip.errors import ConfigError, StartError
 from gossip.serving.listener import open_unix_listener
@@ -51,6 +50,8 @@ from gossip.text.escape import one_line
 if TYPE_CHECKING:
     from gossip.ipc.reload_bodies import ReloadResult
 
+SIGNAL_REPEAT = 1.0
+"""A second SIGTERM or SIGINT within this many seconds is ignored, because supervisors may send it twice."""
 __all__ = ["EXIT_FAILED", "EXIT_LEFT", "EXIT_USAGE", "Agent", "Panel", "main", "open_agent", "run"]
 
 PROGRAM = "gossip agent"
@@ -352,3 +353,49 @@ def refuse(program: str, error: ConfigError) -> int:
     line = format_fatal_error(f"{program}: {one_line(str(error))}")
     sys.stderr.write(f"{line}\n")
     return EXIT_USAGE
+
+
+async def receive_signals(
+    agent: Agent, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Handle SIGTERM and SIGINT (leave or stop), SIGHUP (reload) and SIGUSR1 (dump the recording).
+
+    Another SIGTERM or SIGINT during the leave stops the agent immediately. An agent that cannot reload
+    ignores SIGHUP.
+
+    Serf leaves only on SIGINT. This agent also leaves on SIGTERM, because service managers and container
+    engines send it for a planned stop. `leave_on_terminate` and `skip_leave_on_interrupt` change this.
+    """
+    handled = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)
+    with trio.open_signal_receiver(*handled) as signals:
+        task_status.started()
+        interrupted_at: float | None = None
+        async for number in signals:
+            if number == signal.SIGHUP:
+                if agent.reloader is not None:
+                    agent.reloader.request()
+            elif number == signal.SIGUSR1:
+                _dump(agent)
+            elif not _leaves_on(number, agent.config):
+                log.warning("stopping without leaving", extra={"signal": signal.Signals(number).name})
+                agent.abort()
+            elif interrupted_at is None:
+                interrupted_at = trio.current_time()
+                agent.request_leave()
+            elif trio.current_time() - interrupted_at >= SIGNAL_REPEAT:
+                log.error("second signal: exiting without leaving")
+                agent.abort()
+
+
+def _leaves_on(number: int, config: AgentConfig) -> bool:
+    if number == signal.SIGTERM:
+        return config.leave_on_terminate
+    return not config.skip_leave_on_interrupt
+
+
+def _dump(agent: Agent) -> None:
+    """Request a flight recording, or warn if the agent does not record."""
+    if agent.flight_recorder is not None:
+        agent.flight_recorder.request_dump()
+    else:
+        log.warning("cannot dump a recording: the agent does not record (see --record)")

@@ -1,1 +1,1 @@
-"""The agent's background tasks: joining at startup, signals, reloads, discovery and address changes."""
+"""The agent's background tasks: joining at startup, reloads, discovery and address changes."""

@@ -38,6 +38,7 @@ NOT_RUN = (
 UNSTABLE = ("tests/integration/lb/cli/test_drain.py::test_drain_persists_on_all_balancers_until_undrain",)
 """This test waits for one load balancer's health check, and then asserts the result of another's."""
 MOVED_MODULES = {
+    "gossip.agent.tasks.signals": "gossip.agent.service",
     "gossip.agent.docker.tag_budget": "gossip.agent.docker.announcer",
     "gossip.agent.http.api": "gossip.agent.http.app",
     "gossip.agent.holds": "gossip.agent.tags",

@@ -16,7 +16,6 @@ from gossip.agent import service, startup, supervise
 from gossip.agent.config.settings import LEAVE_TIMEOUT, AgentConfig
 from gossip.agent.node import join as joining
 from gossip.agent.service import EXIT_FAILED, EXIT_LEFT, EXIT_USAGE, main, run
-from gossip.agent.tasks import signals
 from gossip.errors import ConfigError, StartError
 from gossip.serf.effects import JoinEnded
 from gossip.serf.node import SerfNode
@@ -442,7 +441,7 @@ async def hold_and_signal(agent, *numbers):
 
 
 async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
-    monkeypatch.setattr(signals, "SIGNAL_REPEAT", TIMEOUT)
+    monkeypatch.setattr(service, "SIGNAL_REPEAT", TIMEOUT)
 
     async def send(agent):
         (await hold_and_signal(agent, signal.SIGTERM, signal.SIGTERM, signal.SIGINT)).set()
@@ -453,7 +452,7 @@ async def test_signals_within_a_second_are_one_signal(caplog, monkeypatch):
 
 
 async def test_a_signal_after_more_than_a_second_exits_at_once(caplog, monkeypatch):
-    monkeypatch.setattr(signals, "SIGNAL_REPEAT", 0)
+    monkeypatch.setattr(service, "SIGNAL_REPEAT", 0)
 
     async def send(agent):
         await hold_and_signal(agent, signal.SIGTERM, signal.SIGINT)

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 import trio
 
 from gossip.agent.agent import Extension, Section
-from gossip.agent.http import sse
+from gossip.agent.http import app
 from tests.integration.agent.harness import eventually, join, running
 from tests.integration.agent.http.web import ask
 from tests.support.waiting import TIMEOUT
@@ -48,7 +48,7 @@ async def test_change_is_pushed_to_readers():
 
 
 async def test_no_snapshot_is_taken_without_readers(monkeypatch):
-    monkeypatch.setattr(sse, "IDLE_INTERVAL", 0.01)  # only a write shows that the reader has gone
+    monkeypatch.setattr(app, "IDLE_INTERVAL", 0.01)  # only a write shows that the reader has gone
     async with running("a", "127.135.1.3", **HTTP) as agent:
         async with reading(agent) as until:
             await until(has("a", "alive"))
@@ -58,7 +58,7 @@ async def test_no_snapshot_is_taken_without_readers(monkeypatch):
 
 
 async def test_number_of_readers_is_limited(monkeypatch):
-    monkeypatch.setattr(sse, "MAX_READERS", 2)
+    monkeypatch.setattr(app, "MAX_READERS", 2)
     async with running("a", "127.135.1.4", **HTTP) as agent, AsyncExitStack() as pages:
         for _ in range(2):
             await (await pages.enter_async_context(reading(agent)))(has("a", "alive"))
