@@ -17,7 +17,6 @@ from gossip.text.escape import one_line
 from lb.certificates.published import Published
 from lb.haproxy.api.reload_state import EMPTY_STATE
 from lb.haproxy.files.config_file import ConfigFile
-from lb.haproxy.process.inspection import shares_network_namespace
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.render.lint import ring_notes
 from lb.haproxy.render.renderer import Renderer
@@ -70,9 +69,11 @@ def verify(candidate: Candidate, checks: Collection[Check]) -> Iterator[Finding]
         yield _check_syntax(candidate)
     site, _, content, running = candidate
     # HAProxy's validation accepts a port that is in use, and every later update would then fail.
-    if Check.PORTS in checks and shares_network_namespace(site.settings.sockets.existing_master()):
-        problem = find_unbindable(running, content, site.files.variables)
-        yield Finding("haproxy can listen on the configured addresses", problem)
+    if Check.PORTS in checks:
+        master = site.settings.sockets.existing_master()
+        problem = find_unbindable(running, content, site.files.variables, master=master)
+        if problem is not None:
+            yield Finding("haproxy can listen on the configured addresses", problem)
     if Check.SOCKET_DIRECTORIES in checks:
         yield from _check_socket_directories(site)
     if Check.PERMISSIONS in checks:

@@ -40,7 +40,7 @@ class FallbackConfig:
             return
         try:
             self._file.validate(content)
-            if problem := find_unbindable(good, content):
+            if problem := find_unbindable(good, content, master=None):
                 raise RejectedError(problem)  # noqa: TRY301 - HAProxy would reject the file a moment later
         except RejectedError as error:
             backup = self._file.back_up(content, INVALID)

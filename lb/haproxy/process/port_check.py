@@ -11,9 +11,11 @@ import errno
 import socket
 from contextlib import suppress
 from itertools import pairwise
+from pathlib import Path
 
 from gossip.errors import os_reason
 from lb.haproxy.config.bind import Listener, Variables, listeners
+from lb.haproxy.process.inspection import shares_network_namespace
 from lb.policy.validation import WILDCARDS
 
 _FATAL = {errno.EADDRINUSE, errno.EADDRNOTAVAIL}
@@ -22,11 +24,17 @@ _IP_FREEBIND = 15
 """Emulates ``transparent``, which allows non-local addresses. This socket option needs no privileges."""
 
 
-def find_unbindable(before: bytes | None, after: bytes, variables: Variables | None = None) -> str:
+def find_unbindable(
+    before: bytes | None, after: bytes, variables: Variables | None = None, *, master: Path | None
+) -> str | None:
     """Describe the first new listener in `after` that cannot be bound. Return "" if all can be bound.
 
     Each new address is bound briefly. `variables` is HAProxy's environment, or None if it is unknown.
+    `master` is HAProxy's master socket, or None if HAProxy is about to start next to this process. Return
+    None if the master is in another network namespace, where a test in this process proves nothing.
     """
+    if master is not None and not shares_network_namespace(master):
+        return None
     existing, wanted = listeners(before or b"", variables), listeners(after, variables)
     for listener in sorted(wanted.keys() - existing.keys()):
         options = wanted[listener]

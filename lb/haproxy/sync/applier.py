@@ -36,6 +36,7 @@ from msgspec.structs import replace
 from gossip.settings.duration import Seconds
 from gossip.system.backoff import Backoff
 from gossip.text.phrases import shortened
+from lb.haproxy.api.client import Sockets
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError, UnreachableError
 from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig
@@ -376,7 +377,9 @@ class ConfigApplier:
             return 0.0  # an edit was accepted during this round, and only the newer configuration has it
         try:
             if needs_reload:
-                await trio.to_thread.run_sync(_check_ports, present, desired.content)
+                await trio.to_thread.run_sync(
+                    _check_ports, self._target.haproxy.sockets, present, desired.content
+                )
             await self._swap(desired.config)
         except ChangedError:
             return 0.0  # the next round saves a copy of the manual edit first
@@ -533,12 +536,12 @@ class ConfigApplier:
         return min(delay, self._settings.reconcile_interval)
 
 
-def _check_ports(present: bytes | None, desired: bytes) -> None:
+def _check_ports(sockets: Sockets, present: bytes | None, desired: bytes) -> None:
     """Raise `RejectedError` if a new listener cannot be bound.
 
     Without this check, the reload would pause the existing listeners for two seconds and then fail.
     """
-    if problem := find_unbindable(present, desired):
+    if problem := find_unbindable(present, desired, master=sockets.existing_master()):
         raise RejectedError(problem)
 
 

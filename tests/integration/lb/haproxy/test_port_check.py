@@ -3,15 +3,18 @@
 import errno
 import socket
 import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from lb.haproxy.process.port_check import find_unbindable
+from lb.haproxy.process import port_check
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
 
 IPV6 = pytest.mark.needs("ipv6")
+
+find_unbindable = partial(port_check.find_unbindable, master=None)
 
 
 def config(*binds: str) -> bytes:

@@ -5,6 +5,7 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from lb.haproxy.api.command_socket import CommandSocket, UnreachableError
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync import runtime_or_reload
 from lb.haproxy.sync.applier import MAX_REASON_LENGTH, ApplierSettings, ConfigApplier, RenderError
@@ -266,6 +268,20 @@ async def test_listener_that_cannot_be_bound_costs_no_reload(site: HAProxySite, 
             assert "address already in use" in rounds.applier.status.problem
             assert site.config.read_bytes() == old
             assert "reload" not in sent
+
+
+@pytest.mark.needs("netns")
+async def test_port_that_is_taken_only_outside_haproxys_network_namespace_is_used(site: HAProxySite) -> None:
+    isolated = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
+    command = (*isolated, *haproxy_command("haproxy", site.config, site.sockets.master))
+    site.supervisor = partial(site.supervisor, command)
+    with socket.create_server((HOST, 0)) as taken:
+        bind = f"    bind {HOST}:{taken.getsockname()[1]}\n    bind".encode()
+        new = renew_digest(site.content({"a": 1}).replace(b"    bind", bind, 1))
+        async with rounds_of(site) as rounds:
+            await rounds.apply(new)
+            assert rounds.applier.status.problem == ""
+            await rounds.assert_in_effect(new)
 
 
 @pytest.mark.parametrize("is_confirmed", [True, False], ids=["to the last good file", "to the previous file"])
