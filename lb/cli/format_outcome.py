@@ -83,7 +83,7 @@ def _findings(member: str, outcome: CommandOutcome, *, is_drain: bool) -> Iterat
     else:
         for group in outcome.groups:
             subject = member if len(outcome.groups) == 1 else f"{member} ({_names(group)})"
-            yield _Finding(f"{subject} {_traffic(group, is_drain=is_drain)}", _reason(group))
+            yield _Finding(f"{subject} {_traffic(group, is_drain=is_drain)}", group.reason)
 
 
 def _traffic(group: ServerGroup, *, is_drain: bool) -> str:
@@ -94,20 +94,13 @@ def _traffic(group: ServerGroup, *, is_drain: bool) -> str:
 
 def _with_warnings(text: str, result: FreezeResult) -> str:
     """Return `text`, followed by the servers and the backends that get no requests."""
-    idle = [f"no requests for {_names(group)}: {_reason(group)}" for group in result.idle]
+    idle = [f"no requests for {_names(group)}: {group.reason}" for group in result.idle]
     warnings = backend_warnings(result.statistics_error, result.unserved, result.on_backup)
     return "\n".join([_paragraphs([text, *idle]), *warnings])
 
 
 def _paragraphs(texts: Iterable[str]) -> str:
     return "\n".join(line for text in texts for line in paragraph(text))
-
-
-def _reason(group: ServerGroup) -> str:
-    """Return the reason of a group. If the group has one server, the command in the reason can be pasted."""
-    if group.count == len(group.servers) == 1:
-        return group.reason.replace("BACKEND/SERVER", group.servers[0])
-    return group.reason
 
 
 def _names(group: ServerGroup) -> str:

@@ -37,14 +37,13 @@ STICKY = "clients with its sticky cookie still reach it"
 _REASONS = {
     Traffic.STANDBY: "it is a backup server, and another server of its backend is in use",
     Traffic.NO_WEIGHT: (
-        "its weight is 0; check the member's weight tag, its agent check, and HAProxy's "
-        "'set weight BACKEND/SERVER'"
+        "its weight is 0; check the member's weight tag, its agent check, and HAProxy's 'set weight {server}'"
     ),
     Traffic.MAINTENANCE: (
-        "it is in maintenance in HAProxy; send 'set server BACKEND/SERVER state ready' to the admin socket"
+        "it is in maintenance in HAProxy; send 'set server {server} state ready' to the admin socket"
     ),
     Traffic.DRAINED: (
-        "it was drained in HAProxy by a command or a check; send 'set server BACKEND/SERVER state ready' "
+        "it was drained in HAProxy by a command or a check; send 'set server {server} state ready' "
         "to the admin socket, or see what the check reports"
     ),
 }
@@ -83,7 +82,7 @@ class Outcomes:
         if not names:
             return CommandOutcome(no_server=self._why_no_server(member))
         is_drained = member in self._controller.decisions.drained_members
-        results = {}
+        results: dict[ServerName, tuple[bool, str | Traffic]] = {}
         for name in names:
             row = rows.get(name)
             if row is None:
@@ -203,9 +202,10 @@ class Outcomes:
             return f"it is in HAProxy but not in the plan, so gossip-lb does not drain it ({remedy})"
         return LAST_SERVER if server.key in self._controller.decisions.last_servers else NOT_APPLIED
 
-    def _why_idle(self, server: Server | None, row: ServerView) -> str:
+    def _why_idle(self, server: Server | None, row: ServerView) -> str | Traffic:
         """Return why a server gets no requests and what helps, "" if the server gets requests.
 
+        If HAProxy's state is the only reason, return that state, for which `_REASONS` has the text.
         While gossip-lb keeps a server out, the advice never is to make it ready in HAProxy.
         """
         if row.traffic.gets_requests:
@@ -217,9 +217,7 @@ class Outcomes:
         if row.is_down and not is_deploying:
             detail = failure_text(row) or "no check yet"
             reasons.append(f"HAProxy reports it DOWN ({detail}); start or repair the application")
-        elif not reasons:
-            reasons.append(_REASONS[row.traffic])
-        return ALSO.join(reasons)
+        return ALSO.join(reasons) if reasons else row.traffic
 
     def _exclusions(self, server: Server) -> list[Exclusion]:
         """Return why gossip-lb keeps requests away from `server`, and any deploy that awaits its check."""
@@ -235,8 +233,14 @@ def _awaits_check(row: ServerView) -> bool:
     return row.check.state is CheckState.PENDING or row.check.is_changing
 
 
-def _grouped(results: Mapping[ServerName, tuple[bool, str]]) -> tuple[ServerGroup, ...]:
-    names: dict[tuple[bool, str], list[str]] = defaultdict(list)
+def _grouped(results: Mapping[ServerName, tuple[bool, str | Traffic]]) -> tuple[ServerGroup, ...]:
+    names: dict[tuple[bool, str | Traffic], list[str]] = defaultdict(list)
     for name, result in sorted(results.items()):
         names[result].append(str(name))
-    return tuple(ServerGroup(*result, len(each), tuple(each)) for result, each in names.items())
+    return tuple(_group(*result, each) for result, each in names.items())
+
+
+def _group(gets_requests: bool, reason: str | Traffic, names: list[str]) -> ServerGroup:
+    if isinstance(reason, Traffic):  # with a single server, the command in the text can be pasted
+        reason = _REASONS[reason].format(server="BACKEND/SERVER" if names[1:] else names[0])
+    return ServerGroup(gets_requests, reason, len(names), tuple(names))

@@ -261,19 +261,19 @@ def canonical_network(text: str) -> str:
         raise ValueError(f"{text!a:.60} is not an address or a network: write it like 10.0.0.0/8") from None
 
 
-def check_trusted_proxies(networks: tuple[str, ...]) -> None:
-    """Check that each of `networks` is an IP address or a network.
+def check_trusted_proxies(networks: tuple[str, ...], setting: str = "trusted_proxies") -> None:
+    """Check that each of `networks` is an IP address or a network. An error names `setting`.
 
     Raises:
         ConfigError: an entry is invalid, or there are too many entries.
     """
     if len(networks) > MAX_TRUSTED_PROXIES:
-        raise ConfigError(f"trusted_proxies: {len(networks)} exceed the limit of {MAX_TRUSTED_PROXIES}")
+        raise ConfigError(f"{setting}: {len(networks)} exceed the limit of {MAX_TRUSTED_PROXIES}")
     try:
         for network in networks:
             canonical_network(network)
     except ValueError as error:
-        raise ConfigError(f"trusted_proxies: {error}") from None
+        raise ConfigError(f"{setting}: {error}") from None
 
 
 def _check_thumbprint(thumbprint: str) -> None:
