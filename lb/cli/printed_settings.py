@@ -10,6 +10,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.settings.config import LbConfig
+from lb.site.host_facts import validator_of
 from lb.site.load import needs_take_over, previewed_site
 
 
@@ -27,7 +28,7 @@ def _effective_values(config: LbConfig) -> list[str]:
     """Return the values that ``gossip-lb run`` would use, or none for a user-managed haproxy.cfg."""
     found, carried = FileOnDisk(None, None), None
     with suppress(GossipError):
-        found = read_from_disk(ConfigFile(config.target, config.validator))
+        found = read_from_disk(ConfigFile(config.target, validator_of(config)))
     if needs_take_over(config, found) and found.content is not None:
         carried = import_settings(
             found.content if config.take_over else b"", str(config.sockets.admin)

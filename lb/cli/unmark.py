@@ -8,6 +8,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import has_managed_block, unmark_blocks
 from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.settings.loader import load_haproxy_access
+from lb.site.host_facts import validator_of
 
 DONE, NO_MARKERS = 0, 1
 
@@ -20,7 +21,7 @@ def unmark(overrides: Mapping[str, object], config_file: Path | None, echo: Call
         SwapError: the file cannot be written, or HAProxy rejects the result.
     """
     config = load_haproxy_access(overrides, config_file)
-    file = ConfigFile(config.target, config.validator)
+    file = ConfigFile(config.target, validator_of(config))
     file.open()
     with closing(file):
         content = file.read()

@@ -42,6 +42,7 @@ from lb.haproxy.sync.target import SyncTarget
 from lb.peers.cache import read_peer_cache, seeds, update_peer_cache
 from lb.peers.drain_store import DrainStore, FullError
 from lb.settings.loader import Settings
+from lb.site.host_facts import validator_of
 from lb.site.model import Site
 from lb.state_files.directory import SwapError
 
@@ -56,7 +57,7 @@ async def open_daemon(settings: Settings, source: SettingsSource) -> AsyncIterat
         ConfigError: the file's directory, the template, or the existing HAProxy cannot be used.
         SwapError: there is no file yet, and the starter configuration could not be written.
     """
-    with closing(ConfigFile(settings.lb.target, settings.lb.validator)) as file:
+    with closing(ConfigFile(settings.lb.target, validator_of(settings.lb))) as file:
         site, certificates = await trio.to_thread.run_sync(open_site, settings, file)
         daemon = Daemon(settings, source, site, file, certificates)
         await daemon.prepare()

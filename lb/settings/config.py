@@ -21,14 +21,6 @@ from lb.haproxy.api.client import Sockets
 from lb.haproxy.config.parser import sections
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
 from lb.haproxy.files.edit_backup import OnForeignEdit
-from lb.haproxy.process.inspection import (
-    environment,
-    files_read_by,
-    validation_options,
-    worker_user_and_group,
-    working_directory,
-)
-from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
 from lb.haproxy.render.binds import has_tls
 from lb.haproxy.render.https import HttpsSettings, canonical_network
@@ -37,8 +29,6 @@ from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_
 from lb.haproxy.render.tables import parse_backend_tables, parse_haproxy_table, parse_https_table
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
-from lb.haproxy.takeover.import_settings import Carried
-from lb.haproxy.takeover.take_over import read_carried, with_carried
 from lb.peers.cache import PEER_CACHE_NAME
 from lb.policy.plan import PlanConfig
 from lb.policy.server_set import SettleConfig
@@ -507,27 +497,6 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             tables[name] = table
         return tables
 
-    def render_for_host(self, carried: Carried | None = None) -> RenderConfig:
-        """Return `render` plus the host-specific values: imported settings and an unprivileged user.
-
-        `carried` holds the settings that a take-over would import. The default is what a previous take-over
-        imported.
-
-        Raises:
-            ConfigError: the settings from a previous take-over cannot be read or used.
-        """
-        config = with_carried(self.render, carried or read_carried(self.target.parent))
-        sets_identity = any(
-            line.split()[0] in ("uid", "gid", "user", "group") for line in config.global_lines
-        )
-        if config.user is None and config.group is None and not sets_identity:
-            identity = worker_user_and_group(
-                self.sockets.existing_master(), is_started_by_us=self.start_haproxy
-            )
-            user, group = identity or (None, None)
-            config = msgspec.structs.replace(config, user=user, group=group)
-        return config
-
     def plan(self) -> PlanConfig:
         """Return the rules that decide which members become servers. The caller adds its own listeners."""
         render = self.render
@@ -568,23 +537,6 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             reconcile_interval=self.reconcile_interval,
             on_foreign_edit=self.on_foreign_edit,
             mode=self.mode,
-        )
-
-    @property
-    def validator(self) -> Validator:
-        """The validator for new versions of haproxy.cfg."""
-        command = self.validate_command or (self.haproxy_binary, "-c", "-f", FILE_PLACEHOLDER)
-        return Validator(
-            command,
-            self.validate_timeout,
-            lambda: working_directory(self.sockets.existing_master()),
-            # A custom command may need gossip-lb's environment instead of HAProxy's.
-            lambda: None if self.validate_command else environment(self.sockets.existing_master()),
-            lambda: (
-                () if self.validate_command else files_read_by(self.sockets.existing_master(), self.target)
-            ),
-            lambda: () if self.validate_command else validation_options(self.sockets.existing_master()),
-            is_haproxy=not self.validate_command,
         )
 
     def read_plain_template(self) -> bytes | None:

@@ -369,7 +369,7 @@ def _check_haproxy_access(config: LbConfig) -> None:
         raise ConfigError(
             f"master_socket {master!r}: use an absolute path of at most {MAX_SOCKET_PATH} bytes"
         )
-    if not any(FILE_PLACEHOLDER in part for part in config.validator.command):
+    if config.validate_command and not any(FILE_PLACEHOLDER in part for part in config.validate_command):
         raise ConfigError(
             f"validate_command {' '.join(config.validate_command)!r}: it needs {FILE_PLACEHOLDER} "
             "as a placeholder for the file to validate"

@@ -3,6 +3,8 @@
 Three things depend on the host: the ports that can serve IPv6, the text of the pages, and the headers that
 the servers accept in a health check. None of them may stop a site that works. Where a setting cannot be
 applied as written, the site keeps what it has, and the operator gets a warning.
+
+The user of HAProxy's workers, and the way to validate a file, come from the running HAProxy.
 """
 
 import re
@@ -22,6 +24,14 @@ from lb.haproxy.config.pages import find_page, read_page
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.process.inspection import (
+    environment,
+    files_read_by,
+    validation_options,
+    worker_user_and_group,
+    working_directory,
+)
+from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
 from lb.haproxy.render.backend_rules import HTTPS_HEADER, check_request
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
@@ -29,6 +39,7 @@ from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer
 from lb.haproxy.render.routes import routed_hosts
 from lb.haproxy.takeover.import_settings import Carried
+from lb.haproxy.takeover.take_over import read_carried, with_carried
 from lb.settings.config import LbConfig
 
 MAX_CONCURRENT_TRIALS = 16
@@ -47,7 +58,7 @@ def make_renderer(
     Raises:
         ConfigError: the template or a page cannot be used.
     """
-    render, template = config.render_for_host(carried), config.read_template()
+    render, template = render_for_host(config, carried), config.read_template()
     previous = parse_config(found.content or b"")
     warnings: list[str] = []
     prints_https = template is None or "check_rules" in template
@@ -163,3 +174,42 @@ def _read_pages(render: RenderConfig, previous: ParsedConfig, warnings: list[str
             else:
                 warnings.append(f"{error}; correct this before you set maintenance = true")
     return pages
+
+
+def render_for_host(settings: LbConfig, carried: Carried | None = None) -> RenderConfig:
+    """Return `LbConfig.render` plus the host-specific values: imported settings and an unprivileged user.
+
+    `carried` holds the settings that a take-over would import. The default is what a previous take-over
+    imported.
+
+    Raises:
+        ConfigError: the settings from a previous take-over cannot be read or used.
+    """
+    config = with_carried(settings.render, carried or read_carried(settings.target.parent))
+    sets_identity = any(line.split()[0] in ("uid", "gid", "user", "group") for line in config.global_lines)
+    if config.user is None and config.group is None and not sets_identity:
+        identity = worker_user_and_group(
+            settings.sockets.existing_master(), is_started_by_us=settings.start_haproxy
+        )
+        user, group = identity or (None, None)
+        config = msgspec.structs.replace(config, user=user, group=group)
+    return config
+
+
+def validator_of(settings: LbConfig) -> Validator:
+    """Return the validator for new versions of haproxy.cfg, which imitates the running HAProxy."""
+    command = settings.validate_command or (settings.haproxy_binary, "-c", "-f", FILE_PLACEHOLDER)
+    return Validator(
+        command,
+        settings.validate_timeout,
+        lambda: working_directory(settings.sockets.existing_master()),
+        # A custom command may need gossip-lb's environment instead of HAProxy's.
+        lambda: None if settings.validate_command else environment(settings.sockets.existing_master()),
+        lambda: (
+            ()
+            if settings.validate_command
+            else files_read_by(settings.sockets.existing_master(), settings.target)
+        ),
+        lambda: () if settings.validate_command else validation_options(settings.sockets.existing_master()),
+        is_haproxy=not settings.validate_command,
+    )

@@ -52,7 +52,7 @@ def load_site(
     """Return the site for `settings` and the haproxy.cfg that was `found` on disk.
 
     The listeners of the embedded `agent` never become servers. `previous` is the site that is in effect.
-    `carried` is as for `LbConfig.render_for_host`. `service` prepares the certificates; by default a new one.
+    `carried` is as for `render_for_host`. `service` prepares the certificates; by default a new one.
 
     Raises:
         ConfigError: a file cannot be read or used, or the operator's own lines would be lost.

@@ -23,6 +23,7 @@ from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.takeover.import_settings import Carried
 from lb.policy.plan import make_plan
 from lb.settings.config import LbConfig
+from lb.site.host_facts import render_for_host
 from lb.site.model import Site
 from lb.status.certificates import uncovered_hosts
 
@@ -149,7 +150,7 @@ def carried_lines_validator(file: ConfigFile, settings: LbConfig) -> Callable[[C
 
     def find_error(carried: Carried) -> str:
         try:
-            renderer = Renderer(settings.render_for_host(carried), settings.read_template())
+            renderer = Renderer(render_for_host(settings, carried), settings.read_template())
             _validate(file, settings, renderer.render(make_plan((), settings.plan()).plan))
         except GossipError as error:
             return str(error)

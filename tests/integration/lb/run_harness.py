@@ -20,6 +20,7 @@ from lb.haproxy.config.parser import configured_servers
 from lb.haproxy.files.config_file import ConfigFile
 from lb.settings.config import LbConfig
 from lb.settings.loader import DEFAULT_TAGS, Settings, load_lb_config
+from lb.site.host_facts import validator_of
 from tests.support import profile
 from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, HAProxySite
 from tests.support.waiting import eventually_async
@@ -115,7 +116,7 @@ def settings_of(config: LbConfig, tags: Mapping[str, str] = DEFAULT_TAGS) -> Set
 
 def prepare(config: LbConfig) -> None:
     """Take the first step of a start: lock the directory, take the file over, and load the site."""
-    with closing(ConfigFile(config.target, config.validator)) as file:
+    with closing(ConfigFile(config.target, validator_of(config))) as file:
         open_site(settings_of(config), file)
 
 

@@ -9,6 +9,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.render.renderer import MAX_SOCKET_PATH
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
+from lb.site.host_facts import render_for_host, validator_of
 
 
 def load(text: str = "", tmp_path: Path | None = None, environ=None, **flags: object) -> LbConfig:
@@ -23,7 +24,7 @@ def test_defaults_match_the_documentation() -> None:
     config = load()
     assert config.target == Path("/etc/haproxy/haproxy.cfg")
     assert config.sockets.state_file == Path("/etc/haproxy/.lb.state")
-    assert config.validator.command == ("haproxy", "-c", "-f", "{file}")
+    assert validator_of(config).command == ("haproxy", "-c", "-f", "{file}")
     assert config.deployment.min_reload_interval == 5
     assert config.settle.quiet == 0.5
     assert config.render.stats_bind == "127.0.0.1:8404"
@@ -126,8 +127,8 @@ def test_sockets_and_state_file_reach_the_template(tmp_path: Path) -> None:
 
 
 def test_validation_uses_the_binary_that_is_started() -> None:
-    assert load(haproxy_binary="/opt/haproxy").validator.command[0] == "/opt/haproxy"
-    assert load(validate_command=("check", "{file}")).validator.command == ("check", "{file}")
+    assert validator_of(load(haproxy_binary="/opt/haproxy")).command[0] == "/opt/haproxy"
+    assert validator_of(load(validate_command=("check", "{file}"))).command == ("check", "{file}")
 
 
 @pytest.mark.parametrize("command", ["sh -c 'haproxy -c -f {file}'", "sh -c 'a, b' {file}"])
@@ -139,7 +140,7 @@ def test_validation_command_is_split_alike_from_every_source(tmp_path: Path, com
         load(environ={"GOSSIP_LB_VALIDATE_COMMAND": command}),
         load_lb_config({}, file, {}),
     )
-    assert {config.validator.command for config in sources} == {tuple(shlex.split(command))}
+    assert {validator_of(config).command for config in sources} == {tuple(shlex.split(command))}
 
 
 def test_validation_command_with_an_unclosed_quote_is_rejected() -> None:
@@ -255,7 +256,7 @@ def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: 
     config = load(config_path=str(etc / "haproxy.cfg"))
     assert config.target == store / "haproxy.cfg"
     assert config.sockets.state_file.parent == config.peer_cache_file.parent == store
-    assert config.render_for_host().global_lines == ("maxconn 1234",)
+    assert render_for_host(config).global_lines == ("maxconn 1234",)
     assert config.beside(".lb.haproxy") == store / ".lb.haproxy"
     (etc / ".lb.haproxy").touch()  # left by an earlier release, whose HAProxy must remain stoppable
     assert config.beside(".lb.haproxy") == etc / ".lb.haproxy"
@@ -264,7 +265,7 @@ def test_state_files_are_next_to_the_target_of_a_linked_configuration(tmp_path: 
 def test_carried_numeric_uid_suppresses_the_default_user(tmp_path: Path) -> None:
     (tmp_path / ".lb.carried").write_text('{"global_lines": ["uid 99", "gid 99"]}')
     config = load(config_path=str(tmp_path / "haproxy.cfg"), start_haproxy=True)
-    assert (config.render_for_host().user, config.render_for_host().group) == (None, None)
+    assert (render_for_host(config).user, render_for_host(config).group) == (None, None)
 
 
 def test_min_servers_is_another_name_for_min_backends(tmp_path: Path) -> None:

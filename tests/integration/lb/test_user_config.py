@@ -15,6 +15,7 @@ from lb.haproxy.config.parser import is_unedited_generated
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
 from lb.haproxy.sync.change_detector import TOOL_SUSPECTED_AFTER
+from lb.site.host_facts import validator_of
 from lb.site.load import choose_mode
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.haproxy.bind_harness import listening
@@ -385,7 +386,7 @@ def test_generated_file_stays_fully_generated(site: HAProxySite) -> None:
 
     def mode(**more: object) -> type:
         config = lb_config(site, **more)
-        found = read_from_disk(ConfigFile(site.config, config.validator))
+        found = read_from_disk(ConfigFile(site.config, validator_of(config)))
         return type(choose_mode(config, found, None))
 
     assert mode(**FLAGS) is GeneratedConfig

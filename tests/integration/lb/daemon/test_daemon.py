@@ -13,6 +13,7 @@ from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.sync.freeze import write_freeze
 from lb.peers.cache import read_peer_cache, write_peer_cache
 from lb.settings.loader import Settings
+from lb.site.host_facts import validator_of
 from tests.integration.lb.daemon.daemon_harness import records, request, running, second_balancer, second_site
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.run_harness import agent_config, balancing, lb_config, opened, settings_of
@@ -129,7 +130,7 @@ async def test_status_reports_a_balancer_that_restarts_frozen_with_other_servers
     other = second_site(site)
     for path in (other.config, other.directory / GOOD_NAME):
         path.write_bytes(other.content({"old": 1}))
-    write_freeze(ConfigFile(other.config, lb_config(other).validator), "incident")
+    write_freeze(ConfigFile(other.config, validator_of(lb_config(other))), "incident")
     async with balancing(site, settle_max=0.1) as first, second_balancer(first, other, start_haproxy=False):
         async for attempt in Retry():
             with attempt:

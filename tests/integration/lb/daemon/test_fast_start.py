@@ -14,6 +14,7 @@ from lb.daemon.reloads import SettingsSource
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.site.host_facts import validator_of
 from tests.integration.lb.run_harness import lb_config, prepare, settings_of
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, HAProxySite
@@ -115,7 +116,7 @@ def test_saved_command_is_not_used(host, change) -> None:
 
 
 def test_haproxy_is_left_to_the_gossip_lb_that_holds_the_lock(host, site) -> None:
-    with closing(ConfigFile(site.config, lb_config(site).validator)) as file:
+    with closing(ConfigFile(site.config, validator_of(lb_config(site)))) as file:
         file.open()
         assert not host.start_early()
 

@@ -13,6 +13,7 @@ from lb.haproxy.files.fallback_config import REPLACED_NAME
 from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.sync.freeze import write_freeze
 from lb.policy.plan import make_plan
+from lb.site.host_facts import validator_of
 from tests.integration.lb.daemon.daemon_harness import records
 from tests.integration.lb.run_harness import lb_config, opened, prepare
 from tests.integration.lb.user_config_harness import FLAGS, write
@@ -30,7 +31,7 @@ async def start(site: HAProxySite, **more: object) -> None:
 
 
 def freeze(site: HAProxySite) -> None:
-    write_freeze(ConfigFile(site.config, lb_config(site).validator), "incident")
+    write_freeze(ConfigFile(site.config, validator_of(lb_config(site))), "incident")
 
 
 async def test_an_ordinary_start_keeps_the_file_and_drops_stale_state(site, caplog) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from lb.haproxy.process.validate import MAX_OUTPUT_BYTES, MAX_REASON_LENGTH, WITHOUT_SYSTEM_CAS, Validator
 from lb.settings.config import LbConfig
+from lb.site.host_facts import validator_of
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import is_alive
 from tests.support.waiting import eventually
@@ -229,5 +230,5 @@ def test_the_system_cas_are_skipped_if_haproxy_can_do_that(candidate: Path, has_
     binary.write_text(f'#!/bin/sh\necho "$*" >>{log}\n{without_tls}\nexec haproxy "$@"\n')
     binary.chmod(0o700)
     config = LbConfig(haproxy_binary=str(binary), master_socket=str(candidate.with_name("master")))
-    assert config.validator.check(candidate, shown_as=TARGET) is None
+    assert validator_of(config).check(candidate, shown_as=TARGET) is None
     assert [WITHOUT_SYSTEM_CAS.name in line for line in log.read_text().splitlines()] == runs

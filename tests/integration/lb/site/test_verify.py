@@ -14,6 +14,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.takeover.import_settings import Carried
+from lb.site.host_facts import validator_of
 from lb.site.verify import (
     Candidate,
     Check,
@@ -41,7 +42,9 @@ NO_ACCOUNT = Finding("no ACME account was found, so ACME challenges go to the ba
 
 
 def candidate_of(site, running: bytes | None = None) -> Candidate:
-    return Candidate(site, ConfigFile(site.settings.target, site.settings.validator), rendered(site), running)
+    return Candidate(
+        site, ConfigFile(site.settings.target, validator_of(site.settings)), rendered(site), running
+    )
 
 
 def findings(site, check: Check) -> list[Finding]:
@@ -108,7 +111,7 @@ def test_validation_that_times_out_does_not_blame_a_line_of_the_operators_file(h
 @pytest.mark.parametrize(("line", "is_valid"), [("maxconn 77", True), ("mistyped on", False)])
 def test_carried_lines_are_validated_by_haproxy(host, line, is_valid):
     settings = host.settings(QUICK)
-    find_error = carried_lines_validator(ConfigFile(settings.target, settings.validator), settings)
+    find_error = carried_lines_validator(ConfigFile(settings.target, validator_of(settings)), settings)
     error = find_error(Carried(global_lines=(line,)))
     assert error == "" if is_valid else "mistyped" in error
 

@@ -31,6 +31,7 @@ from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import conflict_warnings, load_lb_config
+from lb.site.host_facts import render_for_host
 from lb.site.load import load_site
 
 USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"
@@ -354,7 +355,7 @@ def test_a_setting_with_its_default_value_is_not_unset(tmp_path: Path) -> None:
         log = "stdout format raw local0 notice"
     """
     config = load(tmp_path, text)
-    parsed = parse_config(Renderer(config.render_for_host(carried)).render(sample(config.plan())))
+    parsed = parse_config(Renderer(render_for_host(config, carried)).render(sample(config.plan())))
     timeouts = [
         parsed.proxies["web"].find("timeout", name) for name in ("check", "connect", "tunnel", "server")
     ]
