@@ -25,7 +25,7 @@ from lb.policy.decision import PlanStep
 from lb.policy.health import Health
 from lb.policy.plan import Plan
 from lb.settings.config import LbConfig
-from lb.site.load import find_files, load_site
+from lb.site.load import find_files, prepare_site
 from lb.site.model import Site
 from lb.site.reload import check_members_stay, reloaded_settings
 from lb.site.verify import STOP_A_RELOAD, Candidate, require
@@ -162,7 +162,7 @@ class CurrentSite:
     def _load(self, settings: LbConfig) -> Site:
         self.site.mode.follow_link(self._target.file)
         found = read_from_disk(self._target.file)
-        return load_site(settings, found, self._agent, self.site, service=self._certificates)
+        return prepare_site(settings, found, self._agent, self.site, service=self._certificates)
 
     def _verify(self, site: Site, plan: Plan) -> None:
         file, running, path = self._target.file, self._applier.running, site.mode.user_config_path

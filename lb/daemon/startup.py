@@ -20,7 +20,7 @@ from lb.haproxy.takeover.take_over import take_over
 from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import Settings, backends_by_service
-from lb.site.load import load_site, open_certificates
+from lb.site.load import open_certificates, prepare_site
 from lb.site.lost_lines import lost_frontends
 from lb.site.model import Site
 from lb.site.verify import STOP_A_START, Candidate, carried_lines_validator, require
@@ -52,7 +52,7 @@ def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateSe
         take_over(file, str(config.sockets.admin), refuse=carried_lines_validator(file, config))
     found = read_from_disk(file)
     certificates = open_certificates(config, found)
-    site = load_site(config, found, settings.agent, service=certificates)
+    site = prepare_site(config, found, settings.agent, service=certificates)
     unreadable = why_directory_is_unreadable(os.environ) if settings.file is None else ""
     if unreadable and lost_frontends(site, found):
         raise ConfigError(unreadable)  # the lines probably came from a file in that directory

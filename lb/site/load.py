@@ -1,4 +1,4 @@
-"""Builds a `Site` from settings. Every haproxy.cfg that gossip-lb renders comes from `load_site`.
+"""Builds a `Site` from settings. Every haproxy.cfg that gossip-lb renders comes from `prepare_site`.
 
 All functions block. A running load balancer uses a site only once `lb.daemon.current_site` installs it.
 """
@@ -40,7 +40,7 @@ _USED_WITH_ANY_FILE = ("retry_non_idempotent",)
 """The keys of ``[lb.haproxy]`` that need no warning with a user-managed file."""
 
 
-def load_site(
+def prepare_site(
     settings: LbConfig,
     found: FileOnDisk,
     agent: AgentConfig | None = None,
@@ -50,6 +50,9 @@ def load_site(
     service: CertificateService | None = None,
 ) -> Site:
     """Return the site for `settings` and the haproxy.cfg that was `found` on disk.
+
+    Besides reading files, this tries changed health checks on the servers, and has `service` write the
+    certificate files that the site names. haproxy.cfg and HAProxy stay as they are.
 
     The listeners of the embedded `agent` never become servers. `previous` is the site that is in effect.
     `carried` is as for `render_for_host`. `service` prepares the certificates; by default a new one.
@@ -86,7 +89,7 @@ def previewed_site(settings: LbConfig, found: FileOnDisk, carried: Carried | Non
         settings = replace(settings, take_over=True)
     with TemporaryDirectory() if settings.https_listen else nullcontext() as scratch:
         service = open_certificates(settings, found, Path(scratch)) if scratch else None
-        yield load_site(settings, found, carried=carried, service=service)
+        yield prepare_site(settings, found, carried=carried, service=service)
 
 
 def open_certificates(

@@ -70,7 +70,7 @@ class GeneratedConfig:
 
     def protect_passwords(self, file: ConfigFile) -> None:
         """Hide the passwords in `file` from all users but HAProxy's."""
-        file.hide_passwords_except_from(self._haproxy_user)
+        file.use_haproxy_user(self._haproxy_user)
 
     def _haproxy_user(self) -> int | None:
         settings = self._settings
@@ -130,7 +130,7 @@ class InPlaceConfig:
 
     def protect_passwords(self, file: ConfigFile) -> None:
         """Leave the permissions of `file` to the operator."""
-        file.hide_passwords_except_from(None)
+        file.use_haproxy_user(None)
 
     def prepare_start(self, target: SyncTarget, files: FileSet, render: Callable[[], bytes]) -> None:
         """Validate the file with the managed blocks that `render` adds. `files` are HAProxy's other files.

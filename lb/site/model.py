@@ -27,7 +27,7 @@ from lb.site.mode import GeneratedConfig, InPlaceConfig
 
 
 class Site(Struct, frozen=True):
-    """The result of `lb.site.load.load_site`."""
+    """The result of `lb.site.load.prepare_site`."""
 
     settings: LbConfig
     mode: GeneratedConfig | InPlaceConfig

@@ -266,7 +266,7 @@ class ConfigFile:
                 return path
         raise SwapError(f"cannot keep a copy of {self.target}: all backup names are in use")
 
-    def hide_passwords_except_from(self, haproxy_user: Callable[[], int | None] | None) -> None:
+    def use_haproxy_user(self, haproxy_user: Callable[[], int | None] | None) -> None:
         """Hide a password in the target from now on. With None, the target keeps its permissions.
 
         `haproxy_user` returns the ID of the user as which HAProxy reads the target, or None if it is unknown.

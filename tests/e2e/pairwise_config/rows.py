@@ -15,7 +15,7 @@ from gossip.settings.setting import settings_of
 from lb.haproxy.files.origin import FileOnDisk
 from lb.settings.config import LbConfig
 from lb.settings.loader import explained_agent_config, load_lb_config
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 from tests.e2e.pairwise_config.covering import Row, covering_rows
 from tests.e2e.pairwise_config.program import Settings, filled, write_files
 from tests.e2e.pairwise_config.values import all_values
@@ -78,7 +78,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
         if set(parts) & {"lb", "haproxy"}:
             config = load_lb_config(_part(settings, "lb"), None, {})
             if config.template and config.read_plain_template() is not None:
-                load_site(config, FileOnDisk(None, None))
+                prepare_site(config, FileOnDisk(None, None))
     except ConfigError as error:
         return str(error)
     return ""

@@ -16,7 +16,7 @@ from lb.certificates.published import Origin
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.loader import conflict_warnings, load_lb_config
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 from tests.integration.lb.certificates.harness import scan_after_restart, store_certificate
 from tests.support.certificates import ROOT_CA, authority, issue
 
@@ -37,7 +37,7 @@ def settings(tmp_path, text: str = "", **flags):
 
 
 def site(tmp_path, **flags):
-    return load_site(settings(tmp_path, acme_email="ops@example.com", **flags), FileOnDisk(None, None))
+    return prepare_site(settings(tmp_path, acme_email="ops@example.com", **flags), FileOnDisk(None, None))
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from lb.haproxy.process.master_process import haproxy_command
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 from lb.site.model import Site
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import eventually
@@ -88,15 +88,15 @@ class Host:
     def generated(self, text: str = "", found: FileOnDisk = NOTHING, **flags: object) -> Site:
         """Return a site with a generated haproxy.cfg."""
         flags = {"listen": (f"{HOST}:8080",), "stats_bind": "", **flags}
-        return load_site(self.settings(text, **flags), found)
+        return prepare_site(self.settings(text, **flags), found)
 
     def in_place(self, text: str = "", own: str = OWN, **flags: object) -> Site:
         """Return a site that adds servers to the operator's haproxy.cfg."""
-        return load_site(self.settings(text, **{"backends": ("web",), **flags}), on_disk(own.encode()))
+        return prepare_site(self.settings(text, **{"backends": ("web",), **flags}), on_disk(own.encode()))
 
     def from_plain_template(self, text: str = "", own: str = OWN, **flags: object) -> Site:
         """Return a site whose template is the operator's haproxy.cfg."""
-        return load_site(self.settings(text, template=self.write("own.cfg", own), **flags), NOTHING)
+        return prepare_site(self.settings(text, template=self.write("own.cfg", own), **flags), NOTHING)
 
     def https(self, *lines: str) -> str:
         """Return the table for HTTPS, with the certificates in the directory ``certs``."""

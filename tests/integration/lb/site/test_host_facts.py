@@ -13,7 +13,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, TEMPLATE, on_disk, rendered
 from tests.support.real_haproxy import HOST
 
@@ -182,7 +182,7 @@ def test_template_without_bind_options_gets_a_warning_for_each_port_that_lacks_i
     settings = host.settings(template=host.write("template.j2", text), listen=listen)
     other = Path(host.write("other.cfg", "frontend other\n    bind [::1]:83\n"))
     previous = replace(host.in_place(), files=FileSet(below=(IncludedFile(other, b""),)))
-    assert load_site(settings, NOTHING, previous=previous).warnings == (
+    assert prepare_site(settings, NOTHING, previous=previous).warnings == (
         "port 80 serves only IPv4, because the template cannot print bind options; write {{ bind|safe }}: "
         "to silence this, listen on 0.0.0.0:80",
     )

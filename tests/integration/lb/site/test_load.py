@@ -1,4 +1,4 @@
-"""What `load_site` makes of the settings, the operator's haproxy.cfg and HAProxy's other files."""
+"""What `prepare_site` makes of the settings, the operator's haproxy.cfg and HAProxy's other files."""
 
 import tempfile
 from pathlib import Path
@@ -12,7 +12,7 @@ from lb.certificates.service import CertificateService
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE
 from lb.haproxy.takeover.import_settings import Carried
-from lb.site.load import find_files, load_site, previewed_site
+from lb.site.load import find_files, prepare_site, previewed_site
 from tests.integration.lb.certificates.harness import scan_after_restart
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, on_disk, rendered
 from tests.support.certificates import issue
@@ -85,9 +85,9 @@ def test_listeners_of_haproxy_and_of_the_agent_never_become_servers(host):
     )
     settings, found = host.settings(backends=("web",)), on_disk(own.encode())
     of_haproxy = {(HOST, 8080), ("0.0.0.0", 81), ("10.0.0.1", 82), ("10.0.0.2", 1024)}
-    assert load_site(settings, found, None, previous).plan.own_listeners == of_haproxy
+    assert prepare_site(settings, found, None, previous).plan.own_listeners == of_haproxy
     agent = AgentConfig(bind=f"{HOST}:7000")
-    assert load_site(settings, found, agent, previous).plan.own_listeners >= {*of_haproxy, (HOST, 7000)}
+    assert prepare_site(settings, found, agent, previous).plan.own_listeners >= {*of_haproxy, (HOST, 7000)}
 
 
 def test_static_servers_keep_their_names_and_stand_for_members_only_in_the_operators_file(host):
@@ -135,22 +135,22 @@ def test_running_haproxy_decides_about_the_other_files_and_the_environment(host)
 def test_managed_block_does_not_repeat_the_admin_socket_of_another_file(host):
     settings, found = host.settings(backends=("web",)), on_disk(OWN.encode())
     previous = site_with_files(host, f"global\n    stats socket {settings.admin_socket} level admin\n")
-    assert b"stats socket" in rendered(load_site(settings, found))
-    assert b"stats socket" not in rendered(load_site(settings, found, previous=previous))
+    assert b"stats socket" in rendered(prepare_site(settings, found))
+    assert b"stats socket" not in rendered(prepare_site(settings, found, previous=previous))
 
 
 def test_unreadable_other_file_stops_only_a_site_with_the_operators_file(host):
     previous = site_with_files(host)
     (host.directory / "above.cfg").unlink()
-    assert load_site(host.settings(), NOTHING, previous=previous).files.others == ()
+    assert prepare_site(host.settings(), NOTHING, previous=previous).files.others == ()
     with pytest.raises(ConfigError, match=r"haproxy also reads .*above\.cfg"):
-        load_site(host.settings(backends=("web",)), on_disk(OWN.encode()), previous=previous)
+        prepare_site(host.settings(backends=("web",)), on_disk(OWN.encode()), previous=previous)
 
 
 def test_reload_keeps_the_published_certificates_unless_their_settings_change(host):
     def reloaded(route: str):
         settings = host.settings(host.https(), acme_email="ops@example.com", routes={route: "web"})
-        return load_site(settings, NOTHING, service=service)
+        return prepare_site(settings, NOTHING, service=service)
 
     service = CertificateService(host.directory)
     first = reloaded(SHOP)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 from lb.site.lost_lines import lost_frontends
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, TEMPLATE, on_disk, rendered
 
@@ -67,4 +67,4 @@ def test_operator_with_a_template_decides_about_the_lines(host):
 def test_servers_of_a_listen_section_that_is_managed_in_place_are_not_lost(host):
     own = OWN.replace("\nbackend web", "\nlisten web")
     found = on_disk(rendered(host.from_plain_template(own=own), 8000))
-    assert lost_frontends(load_site(host.settings(backends=("web",)), found), found) == ()
+    assert lost_frontends(prepare_site(host.settings(backends=("web",)), found), found) == ()

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.files.origin import FileOnDisk
-from lb.site.load import load_site, needs_take_over
+from lb.site.load import needs_take_over, prepare_site
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.site.site_harness import NOTHING, OWN, TEMPLATE, Host, on_disk, rendered
 
@@ -54,7 +54,7 @@ def situation(host: Host, file: str, given: str):
     ],
 )
 def test_mode_follows_from_the_file_and_the_flags(host, file, given, mode, watched):
-    site = load_site(*situation(host, file, given))
+    site = prepare_site(*situation(host, file, given))
     assert type(site.mode) is mode
     assert (b"frontend www" in rendered(site)) == (watched is not None)
     assert site.mode.user_config_path == (watched and host.directory / watched)
@@ -71,7 +71,7 @@ def test_mode_follows_from_the_file_and_the_flags(host, file, given, mode, watch
 )
 def test_settings_that_would_lose_the_operators_lines_are_rejected(host, file, given, error):
     with pytest.raises(ConfigError, match=error):
-        load_site(*situation(host, file, given))
+        prepare_site(*situation(host, file, given))
 
 
 @pytest.mark.parametrize(

@@ -150,7 +150,7 @@ def readable_by_all(directory: Path) -> set[str]:
 def generated(target: Path, haproxy_user: Callable[[], int | None] = os.geteuid) -> ConfigFile:
     target.chmod(0o644)
     file = ConfigFile(target, ACCEPT)
-    file.hide_passwords_except_from(haproxy_user)
+    file.use_haproxy_user(haproxy_user)
     return file
 
 
@@ -208,6 +208,6 @@ def test_haproxy_that_runs_as_another_user_still_reads_a_file_with_a_password(pu
 def test_only_the_operators_own_cookie_key_is_a_secret(target: Path, key: bytes, mode: int) -> None:
     target.chmod(0o644)
     file = ConfigFile(target, Validator(("true", "{file}")))
-    file.hide_passwords_except_from(os.geteuid)
+    file.use_haproxy_user(os.geteuid)
     file.swap(b"backend web\n    dynamic-cookie-key %s\n" % key)
     assert target.stat().st_mode & 0o777 == mode

@@ -32,7 +32,7 @@ from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import conflict_warnings, load_lb_config
 from lb.site.host_facts import render_for_host
-from lb.site.load import load_site
+from lb.site.load import prepare_site
 
 USER_CONFIG = b"defaults\n    mode http\nfrontend in\n    bind :80\n    default_backend web\nbackend web\n"
 VALID = {
@@ -192,14 +192,14 @@ def test_a_user_managed_file_takes_deploy_limits_and_gains_no_headers(tmp_path: 
     text = f'[lb]\ntemplate = "{tmp_path}/own.cfg"\nmaster_socket = "{tmp_path}/m"\nmax_unavailable = 2\n'
     text += '[lb.backend.web]\nmax_unavailable = "50 %"\n'
     config = load(tmp_path, text)
-    source = load_site(config, FileOnDisk(None, None))
+    source = prepare_site(config, FileOnDisk(None, None))
     plan = source.plan
     assert (plan.max_unavailable, plan.max_unavailable_by_backend) == ("2", {"web": "50%"})
     content = source.renderer.render(sample(plan)).lower()
     assert not any(word in content for word in (b"forward", b"redirect", b"tunnel"))
     for more in ('balance = "first"', '[lb.https]\ncertificates = "/c"'):
         with pytest.raises(ConfigError, match="has no effect on"):
-            load_site(load(tmp_path, text + more), FileOnDisk(None, None))
+            prepare_site(load(tmp_path, text + more), FileOnDisk(None, None))
 
 
 def test_a_template_that_would_ignore_a_setting_is_rejected() -> None:
@@ -396,13 +396,13 @@ def test_a_value_that_the_file_does_not_use_is_named(tmp_path: Path, template: s
     text = (
         f'[lb]\ntemplate = "{tmp_path}/own"\nmaster_socket = "{tmp_path}/m"\nhaproxy.timeout_client = "30s"'
     )
-    warnings = load_site(load(tmp_path, text), FileOnDisk(None, None)).warnings
+    warnings = prepare_site(load(tmp_path, text), FileOnDisk(None, None)).warnings
     assert [each.split()[0] for each in warnings if "has no effect" in each] == ["timeout_client"]
 
 
 def start(config: LbConfig, previous: bytes | None, *backends: str) -> tuple[bytes, tuple[str, ...]]:
     """Return the file and the warnings of a start. Each of `backends` has a server."""
-    source = load_site(config, FileOnDisk(previous, None))
+    source = prepare_site(config, FileOnDisk(previous, None))
     plan = make_plan([Registration(each, "a", "127.0.0.1", 1, 100) for each in backends], config.plan()).plan
     return source.renderer.render(plan), source.warnings
 
