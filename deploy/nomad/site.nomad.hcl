@@ -1,11 +1,66 @@
-# nomad job run -var key="$(head -c 32 /dev/urandom | base64)" deploy/nomad/site.nomad.hcl
-# Nomad 1.5 or newer; no Consul. In production, take the key from Vault or a Nomad variable, and the images from a
-# registry that all clients reach.
+# Your application behind load balancers. docs/howto/nomad.md has the steps.
+#   nomad var put nomad/jobs/site key="$(head -c 32 /dev/urandom | base64)"    # once
+#   nomad job run -var web_image=shop:1 -var haproxy_image=gossip-haproxy:1 deploy/nomad/site.nomad.hcl
+# The clients need Docker and the CNI plugins, but no Consul.
+
+variable "web_image" {
+  description = "An image with the entrypoint `gossip run`. Nomad always pulls the tag `latest`, so a local image needs another tag."
+  default     = "gossip-web:latest"
+}
+
+variable "haproxy_image" {
+  default = "gossip-haproxy:latest"
+}
+
+variable "replicas" {
+  default = 5
+}
+
+variable "balancers" {
+  description = "Each load balancer needs its own client, because its ports are fixed."
+  default     = 2
+}
+
+variable "port" {
+  description = "The port on which the application listens in its container."
+  default     = 8000
+}
+
+variable "health_check" {
+  description = "A path for which a healthy application returns 200."
+  default     = "/healthz"
+}
+
+variable "healthy_deadline" {
+  description = "The time in which a new allocation must pull its images, start and pass its soak."
+  default     = "5m"
+}
+
+variable "http_port" {
+  default = 8080
+}
+
+variable "routes" {
+  description = "Such as shop.example.com=web. Without routes, all requests go to the application."
+  default     = ""
+}
+
+variable "acme_email" {
+  description = "Turns on HTTPS on port 443 for the routes' hosts. Each load balancer then needs the host volume `haproxy`."
+  default     = ""
+}
+
 variable "key" {
-  type = string
+  description = "Overrides the Nomad variable nomad/jobs/site. `nomad job inspect` shows this value."
+  default     = ""
 }
 
 locals {
+  key = var.key != "" ? var.key : "{{ with nomadVar \"nomad/jobs/site\" }}{{ .key }}{{ end }}"
+
+  # A dynamic block over this list exists only with HTTPS.
+  https = var.acme_email != "" ? ["https"] : []
+
   # Nomad chooses the members' ports, so a DNS name is not enough to find the seeds. An allocation's service
   # is registered before its tasks start. The list is therefore never empty, and each new member finds the
   # earlier ones.
@@ -18,18 +73,21 @@ job "site" {
   datacenters = ["*"]
 
   update {
-    max_parallel = 1
-    canary       = 0
-    auto_revert  = true
+    max_parallel      = 1
+    canary            = 0
+    auto_revert       = true
+    healthy_deadline  = var.healthy_deadline
+    progress_deadline = "0s" # revert as soon as one allocation is unhealthy
   }
 
   group "web" {
-    count = 5
+    count = var.replicas
 
     network {
       mode = "bridge"
-      port "http" { to = 8000 }
+      port "http" { to = var.port }
       port "gossip" { to = 7946 }
+      port "soaked" {}
     }
 
     service {
@@ -38,13 +96,36 @@ job "site" {
       provider = "nomad"
     }
 
+    # Without checks, Nomad calls every release healthy whose process runs.
+    service {
+      name     = "site-web"
+      port     = "http"
+      provider = "nomad"
+
+      check {
+        name     = "health"
+        type     = "http"
+        path     = var.health_check
+        interval = "2s"
+        timeout  = "2s"
+      }
+
+      check {
+        name     = "soak"
+        type     = "tcp"
+        port     = "soaked"
+        interval = "2s"
+        timeout  = "2s"
+      }
+    }
+
     task "web" {
       driver         = "docker"
       kill_timeout   = "15s"
       shutdown_delay = "0s"
 
       config {
-        image           = "gossip-web:latest"
+        image           = var.web_image
         ports           = ["http", "gossip"]
         readonly_rootfs = true
         cap_drop        = ["all"]
@@ -55,11 +136,13 @@ job "site" {
       }
 
       env {
-        GOSSIP_NODE_NAME    = "web-${NOMAD_SHORT_ALLOC_ID}"
-        GOSSIP_ADVERTISE    = "${NOMAD_ADDR_gossip}"
-        GOSSIP_TAGS         = "role=backend,port=${NOMAD_HOST_PORT_http}"
-        GOSSIP_ENCRYPT_FILE = "/secrets/gossip.key"
-        PORT                = "8000"
+        GOSSIP_NODE_NAME      = "web-${NOMAD_SHORT_ALLOC_ID}"
+        GOSSIP_ADVERTISE      = "${NOMAD_ADDR_gossip}"
+        GOSSIP_TAGS           = "role=backend,port=${NOMAD_HOST_PORT_http}"
+        GOSSIP_SERVICES       = "" # an image's own value has the container's port instead of the host's
+        GOSSIP_RETRY_INTERVAL = "1s"
+        GOSSIP_ENCRYPT_FILE   = "/secrets/gossip.key"
+        PORT                  = "${var.port}"
       }
 
       template {
@@ -70,11 +153,9 @@ job "site" {
       }
 
       template {
-        data        = var.key
+        data        = local.key
         destination = "secrets/gossip.key"
-        perms       = "0400"
-        uid         = 1000
-        gid         = 1000
+        perms       = "0444" # for any user of the image; even root has no capabilities here
       }
 
       resources {
@@ -82,18 +163,79 @@ job "site" {
         memory = 256
       }
     }
+
+    # Nomad's checks cannot run a command. So this task opens the port "soaked" once `gossip ready` has passed.
+    task "soak" {
+      driver      = "docker"
+      kill_signal = "SIGKILL"
+
+      lifecycle {
+        hook    = "poststart"
+        sidecar = true
+      }
+
+      config {
+        image           = var.haproxy_image
+        entrypoint      = ["python3", "/local/soak.py"]
+        readonly_rootfs = true
+        cap_drop        = ["all"]
+        healthchecks { disable = true }
+      }
+
+      template {
+        destination = "local/soak.py"
+        data        = <<EOT
+import os, socketserver, subprocess, threading, time
+
+def listen(variable):
+    server = socketserver.TCPServer(("", int(os.environ[variable])), socketserver.BaseRequestHandler)
+    threading.Thread(target=server.serve_forever).start()
+
+# The agent and `gossip ready` wait for the advertised port. A container cannot reach its own port on the host,
+# so they need a local listener with that number. The load balancers check the real port.
+listen("NOMAD_HOST_PORT_http")
+while subprocess.call(["gossip", "ready", "--remember", "--wait=20s", "--soak=10s"]):
+    time.sleep(5)
+listen("NOMAD_PORT_soaked")
+EOT
+      }
+
+      resources {
+        cpu    = 50
+        memory = 64
+      }
+    }
   }
 
   group "haproxy" {
-    count = 2
+    count = var.balancers
 
     network {
       mode = "bridge"
       port "http" {
-        static = 8080
+        static = var.http_port
         to     = 8080
       }
       port "gossip" { to = 7946 }
+
+      dynamic "port" {
+        for_each = local.https
+        labels   = ["https"]
+        content {
+          static = 443
+          to     = 8443
+        }
+      }
+    }
+
+    # Keeps the certificates, so that a replacement does not order them again.
+    dynamic "volume" {
+      for_each = local.https
+      labels   = ["haproxy"]
+      content {
+        type   = "host"
+        source = "haproxy"
+      }
     }
 
     service {
@@ -102,13 +244,33 @@ job "site" {
       provider = "nomad"
     }
 
+    service {
+      name     = "site"
+      port     = "http"
+      provider = "nomad"
+
+      check {
+        type     = "tcp"
+        interval = "2s"
+        timeout  = "2s"
+      }
+    }
+
     task "haproxy" {
       driver       = "docker"
-      kill_timeout = "20s"
+      kill_timeout = "30s" # the agent's leave and the stop timeout; a client's max_kill_timeout allows no more
+
+      dynamic "volume_mount" {
+        for_each = local.https
+        content {
+          volume      = "haproxy"
+          destination = "/run/haproxy"
+        }
+      }
 
       config {
-        image           = "gossip-haproxy:latest"
-        ports           = ["http", "gossip"]
+        image           = var.haproxy_image
+        ports           = concat(["http", "gossip"], local.https)
         readonly_rootfs = true
         cap_drop        = ["all"]
         mount {
@@ -122,6 +284,18 @@ job "site" {
         GOSSIP_ADVERTISE          = "${NOMAD_ADDR_gossip}"
         GOSSIP_ENCRYPT_FILE       = "/secrets/gossip.key"
         GOSSIP_LB_WAIT_FOR_SERVER = "30s"
+        GOSSIP_LB_STOP_TIMEOUT    = "25s"
+        GOSSIP_LB_HEALTH_CHECK    = var.health_check
+      }
+
+      # In `env`, an empty value would erase the image's own.
+      template {
+        data        = <<EOT
+%{if var.routes != ""}GOSSIP_LB_ROUTES=${var.routes}%{endif}
+%{if var.acme_email != ""}GOSSIP_LB_ACME_EMAIL=${var.acme_email}%{endif}
+EOT
+        destination = "local/site.env"
+        env         = true
       }
 
       template {
@@ -132,7 +306,7 @@ job "site" {
       }
 
       template {
-        data        = var.key
+        data        = local.key
         destination = "secrets/gossip.key"
         perms       = "0400"
         uid         = 1000
