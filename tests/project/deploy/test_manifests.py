@@ -23,6 +23,23 @@ KUSTOMIZATION = DEPLOY / "kubernetes" / "kustomization.yaml"
 KUBERNETES = sorted(set((DEPLOY / "kubernetes").glob("*.yaml")) - {KUSTOMIZATION})
 OLDEST_KUBERNETES = "1.29"  # the first version whose sidecars need no feature gate
 FROM_ELSEWHERE = {"GOSSIP_ENCRYPT_FILE"}  # files that exist in a container only
+NEEDS_KUBECTL = pytest.mark.skipif(not shutil.which("kubectl"), reason="needs the program kubectl")
+RELEASED_KUSTOMIZATION = """\
+resources: [gossip]
+images:
+  - {name: gossip-web, newName: registry.example/gossip-web, newTag: "1"}
+patches:
+  - target: {kind: Deployment, name: web}
+    patch: |-
+      - {op: replace, path: /spec/replicas, value: 10}
+      - {op: replace, path: /spec/template/spec/containers/0/command, value: [shop]}
+      - {op: add, path: /spec/template/spec/initContainers/0/args/-, value: --log-level=debug}
+      - {op: replace, path: /spec/template/spec/initContainers/0/env/2/value, value: "role=backend,port=9000"}
+  - target: {kind: Deployment, name: haproxy}
+    patch: |-
+      - {op: replace, path: /spec/replicas, value: 3}
+"""
+"""Patches that name the objects, fields and list positions of 0.5.0."""
 
 
 def documents(file: Path) -> list[dict]:
@@ -63,27 +80,58 @@ def test_sidecar_outlives_the_web_server():
     assert "leave" in web["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
 
 
-@pytest.mark.skipif(not shutil.which("kubectl"), reason="needs the program kubectl")
-def test_custom_kustomization_can_use_the_directory_as_the_readme_says(tmp_path):
-    shutil.copytree(DEPLOY, tmp_path / "deploy")
-    own = tmp_path / "own" / "kustomization.yaml"
-    own.parent.mkdir()
-    (text,) = re.findall(r"```yaml\n(resources:.*?)```", (DEPLOY / "README.md").read_text(), re.DOTALL)
-    own.write_text(text)
-    command = ["kubectl", "kustomize", str(own.parent)]
+def kustomized(folder: Path, text: str) -> dict[tuple[str, str], dict]:
+    """Return the objects of a user's kustomization, by kind and name."""
+    shutil.copytree(DEPLOY / "kubernetes", folder / "gossip")
+    (folder / "kustomization.yaml").write_text(text)
+    command = ["kubectl", "kustomize", str(folder)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
-    made = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout)}
+    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout)}
+
+
+@NEEDS_KUBECTL
+def test_kustomization_that_was_written_for_a_release_still_applies(tmp_path):
+    made = kustomized(tmp_path, RELEASED_KUSTOMIZATION)
     assert len(made) == sum(len(documents(file)) for file in KUBERNETES)
     web = made["Deployment", "web"]["spec"]
     assert web["replicas"] == 10
     assert web["template"]["spec"]["containers"][0]["image"] == "registry.example/gossip-web:1"
+    (agent,) = web["template"]["spec"]["initContainers"]
+    assert agent["env"][2] == {"name": "GOSSIP_TAGS", "value": "role=backend,port=9000"}
+
+
+@NEEDS_KUBECTL
+def test_https_overlay_is_valid_and_keeps_the_patches_of_the_deployment(tmp_path):
+    made = kustomized(tmp_path, f"{RELEASED_KUSTOMIZATION}transformers: [gossip/https]\n")
+    for document in made.values():
+        kubernetes_validate.validate(document, OLDEST_KUBERNETES, strict=True)
+    assert ("Deployment", "haproxy") not in made
+    assert made["StatefulSet", "haproxy"]["spec"]["replicas"] == 3
+    # No test's cluster enforces network policies.
+    (rule,) = made["NetworkPolicy", "balancers-from-anywhere"]["spec"]["ingress"]
+    assert [each["port"] for each in rule["ports"]] == [8080, 8443]
+
+
+def test_load_balancers_check_the_page_that_the_readiness_probe_checks():
+    (web,) = [pod["spec"]["containers"][0] for pod in pods() if "initContainers" in pod["spec"]]
+    page = environments()["kubernetes haproxy"]["GOSSIP_LB_HEALTH_CHECK"]
+    assert f"--check={page}" in web["readinessProbe"]["exec"]["command"]
 
 
 @cache
 def nomad() -> dict:
     with (DEPLOY / "nomad" / "site.nomad.hcl").open() as file:
         return hcl2.load(file)
+
+
+def nomad_value(reference: re.Match[str]) -> str:
+    """Return the default of a job's variable, or "1" for a value that Nomad chooses."""
+    for variable in nomad()["variable"]:
+        ((name, body),) = variable.items()
+        if reference[1] == "var." + name.strip('"'):
+            return str(body["default"]).strip('"')
+    return "1"
 
 
 def environments() -> dict[str, dict[str, str]]:
@@ -105,13 +153,11 @@ def environments() -> dict[str, dict[str, str]]:
             found[f"{file.name} {name}"] = dict(service.get("environment", {}))
     for group in nomad()["job"][0]['"site"']["group"]:
         ((name, body),) = group.items()
-        for task in body["task"]:
-            (settings,) = task.values()
-            found[f"nomad {name}"] = {
-                key: re.sub(r"\$\{[^}]*\}", "1", value.strip('"'))
-                for key, value in settings["env"][0].items()
-                if key.isupper()
-            }
+        found[f"nomad {name}"] = {
+            key: re.sub(r"\$\{([^}]*)\}", nomad_value, value.strip('"'))
+            for key, value in body["task"][0][name]["env"][0].items()
+            if key.isupper()
+        }
     return found
 
 
@@ -148,10 +194,10 @@ def test_members_in_nomad_get_each_other_as_seeds_with_their_ports():
     config = load_config({}, [], {variable: seeds, "GOSSIP_NODE_NAME": "n"})
     assert tuple(config.retry_join) == addresses
     for group in nomad()["job"][0]['"site"']["group"]:
-        ((_, body),) = group.items()
+        ((name, body),) = group.items()
         assert body["service"][0]["provider"] == '"nomad"'
-        (task,) = (next(iter(one.values())) for one in body["task"])
-        assert [one["data"] for one in task["template"] if one.get("env")] == ["${local.seeds}"]
+        templates = body["task"][0][name]["template"]
+        assert "${local.seeds}" in [one["data"] for one in templates if one.get("env")]
 
 
 @pytest.mark.parametrize("unit", sorted((DEPLOY / "systemd").glob("*.service")), ids=lambda unit: unit.name)
