@@ -116,7 +116,7 @@ async def test_a_reload_uses_another_certificate_directory(site: HAProxySite) ->
     async with balancing(site, https=https("old.example")) as scene:
         await scene.runs()
         assert (await scene.reload(https=https("new.example"))).changed == ("https",)
-        assert "new.example" in scene.balancer.current.site.https.current.names
+        assert "new.example" in scene.balancer.current.site.certificates.names
         (site.directory / "new.example/b.pem").write_bytes(issue("added.example").combined)
         await eventually_async(lambda: b"added.example" in site.config.read_bytes())
 
