@@ -78,7 +78,7 @@ class Section(NamedTuple):
 
 
 class Extension(NamedTuple):
-    """Everything that a host program adds to its agent. It is passed to `gossip.agent.service.run`.
+    """The code that a host program adds to its agent. It is passed to `gossip.agent.service.run`.
 
     ``gossip-lb`` builds one in `lb.daemon.daemon.Daemon.run`. So do ``gossip run`` and ``--docker``.
     """

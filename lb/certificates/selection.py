@@ -1,14 +1,18 @@
 """Decides which certificate is served for which name. This module does no I/O.
 
-For each name, the best of the certificates that cover it is served, one for each key type:
+The candidates are the operator's certificates, the ordered certificates, and the kept certificates (below).
+For each name, the best of the candidates that cover it is served, one for each key type:
 
 1. A valid certificate is better than one that has expired or is not valid yet.
 2. Then the certificate that more clients trust is better (`Trust`).
 3. Then a certificate that is not about to expire is better, so that HAProxy is reloaded before it does.
-4. Then the certificate that expires last is better.
+4. Then the certificate that expires last is better, among those that list the same name.
 
 A certificate that loses by rules 1 to 3 is not served for that name, even if its key type is different or its
-name is more exact. The crt-list tells HAProxy the result, so the order of the list does not matter.
+name is more exact. Among the others, HAProxy prefers ECDSA to RSA, and then an exact name to a wildcard.
+
+`select` returns the entries of the crt-list. Its first entry is served to clients without SNI, and for
+unknown names. A host whose first order is pending gets a temporary self-signed certificate (`decisions`).
 
 A served certificate is *kept* when its file is damaged, replaced or gone. It stays a candidate for each name
 until a certificate that is as good replaces it, until it expires, or until the operator retires the name.

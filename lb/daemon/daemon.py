@@ -4,8 +4,9 @@ A membership change takes this path to HAProxy::
 
     agent -> lb.controller -> lb.policy -> lb.haproxy.balancer -> lb.haproxy.sync.applier -> HAProxy
 
-`Daemon.run` lists everything that gossip-lb adds to the agent, as one `gossip.agent.agent.Extension`.
-A task that fails is restarted, and does not disturb the others.
+`Daemon.run` lists the code that gossip-lb adds to the agent, as one `gossip.agent.agent.Extension`. The tag
+``role=lb`` and the seeds are ordinary settings of that agent. A task that fails is restarted, and does not
+disturb the others. Only `ConfigError` and `StartError` stop the agent.
 """
 
 import logging

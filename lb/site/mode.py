@@ -1,16 +1,19 @@
 """Whose file haproxy.cfg is, and what an edit of it does. `lb.site.load.choose_mode` picks the class.
 
-`GeneratedConfig`: the file is gossip-lb's, and comes from a template. Any edit of it is a *manual edit*.
-gossip-lb backs that edit up as ``haproxy.cfg.edited-<UTC time>``, logs it, and restores its own version. With
-``--on-foreign-edit=hold``, it instead applies no configuration until the edit is undone.
+`GeneratedConfig`, the default: the file is gossip-lb's, and comes from a template. Any edit of it is a
+*manual edit*, which the applier finds at its next update or within 30 s. It backs the edit up as
+``haproxy.cfg.edited-<UTC time>``, logs it, and restores its own version. With ``--on-foreign-edit=hold``, it
+instead applies no configuration until the edit is undone.
 
-`InPlaceConfig`: the file is the operator's, and gossip-lb writes only its managed blocks. An edit inside the
-blocks is a manual edit, as above. An edit of the other lines is never undone: `lb.daemon.watch` notices it,
-and `CurrentSite.apply_edit` has it verified, accepted and loaded. Until then, and if HAProxy rejects it,
-HAProxy keeps its configuration, and servers change only through the Runtime API.
+`InPlaceConfig`, for an existing file with ``--backend``: the file is user-managed, and gossip-lb writes only
+its managed blocks. An edit inside the blocks is a manual edit. An edit of the other lines is never undone:
 
-A template without Jinja2 is watched too, and an edit of it is applied in the same way. Methods block unless
-they are async.
+1. `lb.daemon.watch` waits until the file is closed. It watches a template without Jinja2 in the same way.
+2. `CurrentSite.apply_edit` builds and verifies a site from the file, and installs it.
+3. The applier writes the managed blocks, and reloads HAProxy if commands cannot make the change.
+
+A rejected edit stays on disk, is logged, and is retried every 30 s. Meanwhile HAProxy keeps its
+configuration, and servers change only through the Runtime API. Methods block unless they are async.
 """
 
 import logging

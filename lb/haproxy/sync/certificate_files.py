@@ -1,8 +1,8 @@
 """Knows whether the worker has loaded the current content of the certificate files that haproxy.cfg names.
 
-HAProxy reads certificates only when it starts or reloads, and a renewal does not change haproxy.cfg. So at
-each reload, gossip-lb stores a digest of the certificate files in ``.lb.crt-digest``. The worker needs a
-reload if the files have a different digest, even if they changed while gossip-lb was stopped.
+HAProxy reads certificates only when it starts or reloads, and the operator's own ``crt`` lines do not change
+at a renewal. So at each reload, gossip-lb stores a digest of the files in ``.lb.crt-digest``. The worker
+needs a reload if the files have a different digest, even if they changed while gossip-lb was stopped.
 
 There is no stored digest for a worker that another process started. That worker has loaded the current files
 if it started after their last change.

@@ -1,9 +1,9 @@
 """Detects manual edits of haproxy.cfg; `lb.haproxy.files.edit_backup` backs them up and logs them.
 
 gossip-lb writes haproxy.cfg only through `ChangeDetector.swap`, so the detector always knows which content to
-expect. Any other content is a *manual edit*, whether an operator or another program wrote it. The detector
-has that content backed up before gossip-lb may replace it. It also saves and logs the worker's servers when
-they were changed through HAProxy's socket.
+expect. Any other content is an *external change*, whether an operator or another program wrote it. The
+detector has that content backed up before gossip-lb may replace it. It also saves and logs the worker's
+servers when they were changed through HAProxy's socket.
 
 In a user-managed haproxy.cfg, an edit outside the managed blocks is legitimate, and is never undone.
 `lb.site.mode` decides which kind an edit is, and explains what follows from it.
@@ -30,7 +30,7 @@ TOOL_SUSPECTED_AFTER = 2
 
 
 class ChangeKind(Enum):
-    """The kinds of manual edit. Each value is a description for operators."""
+    """The kinds of external change. Each value is a description for operators."""
 
     USER_EDIT = "the operator has edited haproxy.cfg"
     BLOCKS_REMOVED = "the marked lines were removed"
@@ -79,7 +79,7 @@ class FileMode(Protocol):
 
 
 class ChangeDetector:
-    """Watches one haproxy.cfg, whose `mode` says which lines are gossip-lb's."""
+    """Inspects one haproxy.cfg, whose `mode` says which lines are gossip-lb's."""
 
     def __init__(self, file: ConfigFile, mode: FileMode) -> None:
         self.expected: bytes | None = None  # what haproxy.cfg should contain; None until it is inspected
