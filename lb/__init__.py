@@ -1,7 +1,7 @@
 """Keeps a load balancer's servers in sync with the members of a gossip cluster.
 
-Use `run_balancer` to drive any `Balancer` from your own program. The `gossip-lb` command does the same for
-HAProxy. Only the names exported here are public. The submodules may change.
+Use `run_balancer` to drive any `Balancer` from your own program. The `gossip-lb` command drives HAProxy, and
+is built in `lb.daemon.daemon`. Only the names exported here are public. The submodules may change.
 """
 
 from typing import TYPE_CHECKING

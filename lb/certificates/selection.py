@@ -5,14 +5,14 @@ For each name, the best of the candidates that cover it is served, one for each 
 
 1. A valid certificate is better than one that has expired or is not valid yet.
 2. Then the certificate that more clients trust is better (`Trust`).
-3. Then a certificate that is not about to expire is better, so that HAProxy is reloaded before it does.
+3. Then a certificate that is not in its last ten minutes is better, so that HAProxy is reloaded in time.
 4. Then the certificate that expires last is better, among those that list the same name.
 
 A certificate that loses by rules 1 to 3 is not served for that name, even if its key type is different or its
 name is more exact. Among the others, HAProxy prefers ECDSA to RSA, and then an exact name to a wildcard.
 
-`select` returns the entries of the crt-list. Its first entry is served to clients without SNI, and for
-unknown names. A host whose first order is pending gets a temporary self-signed certificate (`decisions`).
+`select` returns the winners, the valid and trusted ones first. The first is served to clients without SNI,
+and for unknown names. `decisions` adds a temporary certificate for each automatic host that has none.
 
 A served certificate is *kept* when its file is damaged, replaced or gone. It stays a candidate for each name
 until a certificate that is as good replaces it, until it expires, or until the operator retires the name.
