@@ -11,18 +11,12 @@ from pathlib import Path
 import trio
 
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.node.interfaces import (
-    address_of_interface,
-    check_interface,
-    interface_addresses,
-)
 from gossip.agent.node.transport import open_transport
-from gossip.agent.startup import advertised_address
+from gossip.agent.startup import advertised_address, bind_host
 from gossip.agent.tasks.startup_join import warn_about_addresses
-from gossip.errors import ConfigError, GossipError, StartError
+from gossip.errors import ConfigError, GossipError
 from gossip.serving.endpoint import HTTP_PORT, Endpoint, parse_listener
 from gossip.serving.listener import open_tcp_listener
-from gossip.serving.resolve import resolve
 from gossip.settings.locations import SETTINGS_DIR
 from gossip.settings.merge import Merged
 from gossip.wire.address import Address
@@ -67,7 +61,7 @@ async def _try_start(config: AgentConfig, skipped_ports: Container[int]) -> None
 
 
 async def _try_gossip(config: AgentConfig, port: int) -> None:
-    with closing(open_transport(await _gossip_host(config), port)) as transport:
+    with closing(open_transport(await bind_host(config), port)) as transport:
         advertised = await advertised_address(config, transport)
     # The sockets may have had another port than those of a real start.
     bound = Address(transport.address.host, config.bind_endpoint.port)
@@ -84,18 +78,3 @@ def _check_directories(config: AgentConfig) -> None:
         directory = Path(path).parent
         if directory not in _UNIT_DIRECTORIES and not directory.is_dir():
             raise ConfigError(f"{key} {path}: create the directory {directory}")
-
-
-async def _gossip_host(config: AgentConfig) -> str:
-    host = await _lookup("bind", config.bind_endpoint.host)
-    if not config.interface:
-        return host
-    check_interface(config.interface)
-    return address_of_interface(interface_addresses(), config.interface, host)
-
-
-async def _lookup(key: str, host: str) -> str:
-    try:
-        return (await resolve(host, 0))[0].host
-    except OSError as error:
-        raise StartError(f"cannot use {key} address {host}: {error}") from None

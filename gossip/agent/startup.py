@@ -164,15 +164,18 @@ def _keyring(config: AgentConfig, saved: Path | None) -> Keyring | None:
     return Keyring(keys) if keys else None
 
 
-async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
-    """Open the gossip sockets and choose the address to advertise."""
-    bind = config.bind_endpoint
+async def bind_host(config: AgentConfig) -> str:
+    """Return the IP address that the gossip sockets bind."""
     if config.interface:
         check_interface(config.interface)
-    host = await _lookup("bind", bind.host)
-    if config.interface:
-        host = address_of_interface(interface_addresses(), config.interface, host)
-    transport = open_transport(host, bind.port, dual_stack=_asks_for_ipv6(config))
+    host = await _lookup("bind", config.bind_endpoint.host)
+    return address_of_interface(interface_addresses(), config.interface, host) if config.interface else host
+
+
+async def _open_gossip(config: AgentConfig) -> tuple[Transport, LocalMember]:
+    """Open the gossip sockets and choose the address to advertise."""
+    host = await bind_host(config)
+    transport = open_transport(host, config.bind_endpoint.port, dual_stack=_asks_for_ipv6(config))
     try:
         advertised = await advertised_address(config, transport)
     except GossipError:
