@@ -4,7 +4,6 @@ A failed task is restarted with exponential backoff and does not stop the agent.
 `StartError` are the exceptions: an operator must fix them, so they propagate.
 """
 
-import logging
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
@@ -22,7 +21,6 @@ STEADY_AFTER = 60.0
 """Seconds that a task must run before its backoff is reset."""
 
 Host = TypeVar("Host")
-log = logging.getLogger("gossip.agent")
 
 
 async def keep_running(task: Callable[[Host], Awaitable[None]], host: Host, bugs: BugReporter) -> None:

@@ -12,7 +12,6 @@ from gossip.serving.batches import collect_in_batches
 
 JSON = "application/json"
 BINARY = "application/octet-stream"
-TEXT = "text/plain; charset=utf-8"
 
 
 class Request(Struct, frozen=True):

@@ -11,7 +11,6 @@ A single task sleeps until the node's next deadline. When that deadline changes,
 cancel scope, which does not wake the task.
 """
 
-import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -80,7 +79,6 @@ MAX_FINISHED_TOKENS = 256
 
 T = TypeVar("T")
 Observer = Callable[[Sequence[Effect], float], None]
-log = logging.getLogger("gossip.agent")
 
 
 class Driver:

@@ -17,7 +17,7 @@ import errno
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -57,8 +57,6 @@ INLINE_ROWS, INLINE_BYTES = 512, 32 * 1024
 A smaller state takes about a millisecond. On a busy machine, the switch to a thread and back takes longer,
 and all joins through this agent wait for it. Compression and decompression always run in a thread.
 """
-
-T = TypeVar("T")
 
 
 class NoReplyError(RemoteProtocolError):
