@@ -1,9 +1,8 @@
 """Serializes and restores a node's complete state, for exact replay by the version that wrote it.
 
 This does not use pickle, because a recording may come from an untrusted source and loading it must not run
-code. `gossip.recording.allowed_types` lists the classes and methods that are allowed. The reader only creates
-instances of those classes, sets their fields and binds those methods. It never calls a function named in the
-file.
+code. The allowlist below names the classes and methods that are allowed. The reader only creates instances of
+those classes, sets their fields and binds those methods. It never calls a function named in the file.
 
 The state includes every object that is reachable from the node, even the random number generator. It is a
 stream of msgpack rows. The first row lists the field names of each class. Then comes one row per mutable
@@ -12,6 +11,11 @@ object, in breadth-first order starting from the node.
 A reference to a mutable object is written as that object's number, so shared objects remain shared after
 loading. Immutable values are written inline. Equal states always produce equal bytes, regardless of how they
 were reached.
+
+No class outside the allowlist is written or loaded. A test fails if a class is added to the node's state but
+not to that list. Recordings store class and field names, so a state can be restored only by a version in
+which those names are the same, apart from `OPTIONAL_FIELDS`. The formats in `gossip.recording.inputs` and
+`gossip.recording.events` do not have that restriction: all later versions can read them.
 """
 
 from __future__ import annotations
@@ -22,27 +26,11 @@ from hashlib import blake2b
 from itertools import chain, islice
 from random import Random
 from types import BuiltinMethodType, MethodType
-from typing import cast
+from typing import cast, get_args
 
 from msgspec import Struct, convert
 from msgspec.structs import astuple, replace
 
-from gossip.recording.allowed_types import (
-    DICT,
-    ENUMS_BY_NAME,
-    KIND,
-    LIST,
-    METHOD,
-    METHODS,
-    NUMBERED,
-    OPTIONAL_FIELDS,
-    PARTS_BY_NAME,
-    PLAIN,
-    RANDOM,
-    SLOTS,
-    TUPLE,
-    VALUES_BY_NAME,
-)
 from gossip.recording.framing import (
     OtherVersionError,
     RecordingError,
@@ -52,13 +40,67 @@ from gossip.recording.framing import (
     unpack_rows,
 )
 from gossip.recording.redaction import redacted, redacted_incoming
+from gossip.serf.answers import Answers
+from gossip.serf.anti_entropy import AntiEntropy
+from gossip.serf.balancer_search import BalancerSearch, SearchDue
+from gossip.serf.broadcasts import Broadcasts, QueueCheckDue
 from gossip.serf.config import SerfConfig
-from gossip.serf.effects import QueryAnswered
+from gossip.serf.coordinate import CoordinateClient
+from gossip.serf.dedup import RecentTimes
+from gossip.serf.delegate import SerfDelegate
+from gossip.serf.direct import DirectSends
+from gossip.serf.dispatch import UserMessages
+from gossip.serf.effects import Effect, QueryAnswered
+from gossip.serf.events import UserEvents
+from gossip.serf.intents import Intents
+from gossip.serf.join import Attempt, Cause, Join, JoinDue, Retry
+from gossip.serf.lamport import LamportClock
+from gossip.serf.leave import GracefulLeave, LeaveStage, LeaveStageLate
+from gossip.serf.local_state import LocalState
+from gossip.serf.lost_members import LostMember, LostMembers
+from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.node import LocalMember, SerfNode
-from gossip.serf.queries import IncomingQuery
+from gossip.serf.old_events import OldEvents
+from gossip.serf.open_queries import OpenQueries, OpenQuery, QueryEnds
+from gossip.serf.ping_delegate import CoordinatePings
+from gossip.serf.queries import IncomingQuery, Queries
+from gossip.serf.query_exchange import QueryExchange
+from gossip.serf.recent_failures import ReturnPingsDue
+from gossip.serf.recent_intents import Heard, RecentIntents
+from gossip.serf.rejoin import AgainDue, Rejoin, RejoinDue
+from gossip.serf.roster import LeaveRecheck, PruneDue, ReapDue, Roster
+from gossip.serf.saved_state import KnownPeer, SavedState
+from gossip.serf.seeds import SeedKind, Seeds, SeedTerms
+from gossip.swim.awareness import LocalHealth
 from gossip.swim.config import SwimConfig
-from gossip.swim.dissemination import Broadcast
+from gossip.swim.context import Runtime
+from gossip.swim.detector import FailureDetector, PingLate, ProbeDue, RelayLate, VerdictDue
+from gossip.swim.dissemination import Broadcast, BroadcastQueue
 from gossip.swim.effects import MessageRejected, SendPacket
+from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
+from gossip.swim.fast_gossip import FastGossip
+from gossip.swim.gossip_timer import GossipDue, GossipTicker
+from gossip.swim.member import Member
+from gossip.swim.member_table import MemberTable
+from gossip.swim.node import PushPullDue, PushPullStagger, SwimNode
+from gossip.swim.path_check import PathCheck, PathCheckLate, PathChecks
+from gossip.swim.piggyback import Piggyback
+from gossip.swim.pings import Pings
+from gossip.swim.probe import Probe
+from gossip.swim.reclaim import Claim, ReclaimDue, Reclaims
+from gossip.swim.relay import Relay, Relays
+from gossip.swim.return_pings import ReturnPings
+from gossip.swim.round_trips import RoundTrips
+from gossip.swim.state import SuspicionEnds, View
+from gossip.swim.suspicion import Suspicion
+from gossip.swim.timers import Deadlines, Timer
+from gossip.swim.unknown_peers import StrangerDue, Strangers
+from gossip.swim.verification import LookAgain, Verification
+from gossip.swim.versions import Versions
+from gossip.wire.address import Address
+from gossip.wire.coordinate_codec import Coordinate
+from gossip.wire.messages import Ack, Alive, MemberState, NodeState, Ping
+from gossip.wire.serf_messages import JoinIntent, LeaveIntent, PastEvent, UserEvent
 
 MAX_OBJECTS = 2**20
 """Maximum number of objects in a state. A cluster of 16,384 members needs about 5% of this."""
@@ -73,6 +115,75 @@ MAX_CONFIG_INT = 2**22
 """The largest integer allowed in a loaded configuration. The largest real value is `buffered_bytes`."""
 DIGEST_BYTES = 16
 
+PARTS: tuple[type, ...] = (
+    Answers, AntiEntropy, Attempt, Broadcast, BroadcastQueue, Broadcasts, Claim, CoordinateClient,
+    CoordinatePings, Deadlines, DirectSends, FailureDetector, FastGossip, GossipTicker, GracefulLeave,
+    BalancerSearch, Intents, Join, OldEvents, ReturnPings,
+    LamportClock, LocalHealth, LocalState, LostMembers, Member, MemberTable, OpenQueries, OpenQuery,
+    PathCheck, PathChecks, Piggyback, Pings, Probe, Queries, QueryExchange, RecentIntents, RecentTimes,
+    Reclaims, Rejoin, Relays, Retry, Roster, RoundTrips, Runtime, Seeds, SerfDelegate, SerfMember,
+    SerfNode, Strangers, Suspicion, SwimNode, UserEvents, UserMessages, Verification, Versions, View,
+)  # fmt: skip
+"""Mutable classes, whose instances have an identity. Each instance is stored as one row."""
+
+TIMERS: tuple[type[Timer], ...] = (
+    AgainDue, GossipDue, JoinDue, LeaveRecheck, LeaveStageLate, LookAgain, PathCheckLate, PingLate, ProbeDue,
+    PruneDue, PushPullDue, PushPullStagger, QueryEnds, QueueCheckDue, ReapDue, ReclaimDue, RejoinDue,
+    RelayLate, ReturnPingsDue, SearchDue, StrangerDue, SuspicionEnds, VerdictDue,
+)  # fmt: skip
+"""The timer types that a node uses."""
+
+VALUES: tuple[type[Struct], ...] = (
+    Ack, Address, Alive, Coordinate, IncomingQuery, JoinIntent, LeaveIntent, NodeState, PastEvent, Ping,
+    Relay, SerfConfig, SwimConfig, UserEvent, Heard, Evidence, Origin,
+    ProbeRecord,
+    KnownPeer, LostMember, SavedState, SeedTerms,
+    *TIMERS, *get_args(Effect),
+)  # fmt: skip
+"""Frozen structs, which are stored inline."""
+
+ENUMS: tuple[type[Enum], ...] = (Cause, Channel, LeaveStage, MemberState, MemberStatus, SeedKind)
+
+OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
+    "SwimConfig": {
+        "fast_gossip_rate": 0,
+        "direct_rate": 0,
+        "max_recipients": 64,
+        "return_pings": 0,
+        "alternate_queues": False,
+        "check_names": False,
+        "seek_balancer": False,
+    },
+    "SerfConfig": {"skip_old_events": False},
+    "AntiEntropy": {"old_events": None},
+    "DirectSends": {"_max_recipients": 64},
+    "Join": {"_has_one_off_seeds": False},
+    "Seeds": {"_terms": {}},
+    "Piggyback": {"_alternates": False, "_is_upper_turn": False},
+    "SerfDelegate": {"_search": None},
+    "SerfNode": {"_direct": None, "_search": None},
+    "SwimNode": {"_fast_gossip": None, "_return_pings": None},
+}
+"""Fields that a state omits while they have this value, which gives the behaviour of versions without them.
+
+Recordings of those versions therefore replay exactly, and reach states with the same digests. A node may
+contain only one distinct instance of each of these classes, because a state lists a class's fields once.
+"""
+
+METHODS = frozenset({("list", "append")})
+"""The bound methods, as (class name, method name), that a node's components may hold references to."""
+
+TUPLE, METHOD = "tuple", "method"
+LIST, DICT, RANDOM = "list", "dict", "Random"
+
+PLAIN = frozenset((type(None), bool, int, float, str, bytes))
+PARTS_BY_NAME = {cls.__name__: cls for cls in PARTS}
+VALUES_BY_NAME = {cls.__name__: cls for cls in VALUES}
+ENUMS_BY_NAME = {cls.__name__: cls for cls in ENUMS}
+KIND = {cls: cls.__name__ for cls in (*PARTS, *VALUES, *ENUMS)}
+NUMBERED = frozenset((*PARTS, list, dict, Random))
+SLOTS: dict[type, tuple[str, ...]] = {cls: tuple(vars(cls).get("__slots__", ())) for cls in PARTS}
+
 
 def digest(state: bytes) -> bytes:
     """Return a short hash of a serialized state, for checking whether two states are equal."""
@@ -83,7 +194,7 @@ def dump_state(node: SerfNode) -> bytes:
     """Serialize the complete state of `node`, without changing it or advancing its random number generator.
 
     Raises:
-        TypeError: the node contains an object whose class is not listed in `gossip.recording.allowed_types`.
+        TypeError: the node contains an object whose class is not in the allowlist.
         This is
             a bug.
     """

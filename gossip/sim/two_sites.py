@@ -7,6 +7,8 @@ snapshots all lead across.
 
 An address passes to the other site only when no running agent lists a live member at that address. Gossip
 does not name its recipient, so only a key or a label protects an address that is reused sooner.
+
+The invariant is that the clusters stay apart, unless a configured seed leads from one to the other.
 """
 
 from __future__ import annotations
@@ -14,15 +16,19 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from gossip.serf.effects import MemberJoined, UserEventReceived
 from gossip.serf.roster import GONE
 from gossip.serf.seeds import SeedKind
 from gossip.sim.cluster import Cluster
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.invariants.separation import Separation, site_of
 from gossip.sim.network import Conditions
+from gossip.sim.observer import Observer
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from gossip.serf.config import SerfConfig
+    from gossip.serf.effects import Effect
     from gossip.serf.node import SerfNode
     from gossip.sim.host import Host
     from gossip.wire.address import Address
@@ -37,6 +43,25 @@ LOSSES = (0.0, 0.0, 0.05)
 FINAL_WAIT = 90.0
 """Seconds after the last action. That is enough for several reconnects, and for every join."""
 OWN_SEED = "a member with a configured seed joins its own site"
+
+SEPARATION = "unrelated clusters stay apart"
+
+
+def site_of(name: str) -> str:
+    """Return the site of the member or user event `name`, which has the form ``site-number``."""
+    return name.partition("-")[0]
+
+
+class Separation(Observer):
+    """Fails as soon as a node learns a member or a user event of another site."""
+
+    def told(self, host: Host, effects: Sequence[Effect], now: float) -> None:
+        """Check the members and user events that the node on `host` reports."""
+        names = [effect.member.name for effect in effects if isinstance(effect, MemberJoined)]
+        names += [effect.event.name for effect in effects if isinstance(effect, UserEventReceived)]
+        for name in names:
+            if site_of(name) != site_of(host.name):
+                raise InvariantViolationError(SEPARATION, f"{host.name} has learned of {name}", now)
 
 
 class TwoSites:

@@ -3,13 +3,18 @@
 Each source is validated on its own. `_resolve` then reads the files that the merged settings name, and checks
 the settings as a whole. An `AgentConfig` that a program has built goes through the same steps in
 `validate_config`, so the rest of the agent can trust its configuration.
+
+Each settings file is one source, in TOML or in Serf's JSON format. A directory stands for its ``.json`` and
+``.toml`` files, sorted by name, as with ``serf agent -config-dir`` (docs/protocol 8.1). A file is read as
+JSON if its name ends in ``.json`` or its content begins with a brace.
 """
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
+from msgspec import Struct
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
 from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults, image_environment
@@ -19,13 +24,12 @@ from gossip.agent.config.systemd_unit import KEY_FILE, check_skipped_key_file, k
 from gossip.agent.state.tags_file import read_tags_file
 from gossip.drain.protocol import OUT_OTHER, in_name
 from gossip.drain.weights import CONFIGURED_PREFIX
-from gossip.errors import ConfigError
+from gossip.errors import ConfigError, os_reason
 from gossip.serf.tags import SERVICE, split_service_address
-from gossip.settings.config_files import read_config_files
 from gossip.settings.lenient import bare
 from gossip.settings.locations import CONFIG_FILE, default_file, named_file
 from gossip.settings.merge import Merged, merge
-from gossip.settings.source import Source, environment_source, flag_source, keyword_sources
+from gossip.settings.source import Source, environment_source, flag_source, keyword_sources, toml_source
 from gossip.system.safe_read import read_text
 from gossip.text.host_port import parse_port
 from gossip.wire.keyring import decode_key
@@ -37,6 +41,10 @@ NO_KEY = "none"
 
 An empty file is an error, because it may mean that a key was lost.
 """
+
+JSON, TOML = ".json", ".toml"
+MAX_FILES = 1000
+"""The most settings files that one directory may contain."""
 
 
 class _LoadedPath(str):
@@ -216,3 +224,37 @@ def _with_key_from_file(config: AgentConfig) -> AgentConfig:
         got = "" if text else ", got an empty file"
         raise ConfigError(f"encrypt_file {path}: expected base64 of 16, 24 or 32 bytes{got}") from None
     return msgspec.structs.replace(config, encrypt_key=text, encrypt_file=_LoadedPath(config.encrypt_file))
+
+
+def read_config_files(kind: type[Struct], paths: Iterable[Path]) -> list[Source]:
+    """Return one source for each file at `paths`, in order; a directory stands for its files.
+
+    Raises:
+        ConfigError: a file cannot be read, or has unknown keys.
+    """
+    return [_read(kind, file) for path in paths for file in _files(path)]
+
+
+def _read(kind: type[Struct], path: Path) -> Source:
+    text = read_text(path, "configuration")
+    if path.suffix == JSON or text.lstrip().startswith("{"):
+        from gossip.settings.serf_json import serf_source  # most agents have no Serf files
+
+        return serf_source(kind, path, text)
+    return toml_source(kind, path, text)
+
+
+def _files(path: Path) -> Iterator[Path]:
+    try:
+        if not path.is_dir():
+            yield path
+            return
+        files = sorted(file for file in path.iterdir() if file.suffix in (JSON, TOML) and not file.is_dir())
+    except (OSError, ValueError) as error:
+        reason = os_reason(error) if isinstance(error, OSError) else str(error)
+        raise ConfigError(f"cannot read configuration {str(path)!r}: {reason}") from None
+    if len(files) > MAX_FILES:
+        raise ConfigError(
+            f"cannot read configuration {path}: {len(files)} files, at most {MAX_FILES} are read"
+        )
+    yield from files

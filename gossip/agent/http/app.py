@@ -2,26 +2,35 @@
 
 The dashboard is one static HTML file with a strict Content Security Policy. `openapi.json` describes the JSON
 API under ``/v1/`` and the health endpoints.
+
+`AccessControl` does the basic authentication, and protects against cross-site requests.
+
+A malicious web page can make a browser send requests to any address that the browser can reach, including
+this agent. With DNS rebinding, such a request has an unknown Host header. Otherwise it has a foreign origin.
+Both kinds are rejected.
 """
 
 from __future__ import annotations
 
+import hmac
 import re
+import socket
 import time
 from base64 import b64encode
 from functools import cache, partial
 from hashlib import sha256
 from http import HTTPStatus
+from ipaddress import ip_address
 from pathlib import Path
 from time import thread_time
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 import trio
+from msgspec.structs import replace
 
 from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
-from gossip.agent.http.auth import AccessControl
 from gossip.agent.http.metrics import Metrics
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.serf.effects import MemberEvent
@@ -38,9 +47,10 @@ from gossip.serving.http_message import (
 from gossip.serving.http_server import HttpServer
 from gossip.serving.log.exceptions import BugReporter
 from gossip.system.wall_clock import WallClock
+from gossip.text.host_port import split_host_port
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 
     from gossip.agent.agent import Agent, Section
     from gossip.serf.effects import Effect
@@ -66,6 +76,11 @@ _INLINE = re.compile(r"<(script|style)>(.*?)</\1>", re.DOTALL)
 MAX_CONNECTIONS = 64
 """Maximum number of clients. A new client evicts the one that has been idle longest."""
 MAX_CONNECTIONS_PER_SOURCE = 48
+
+PAGE = "/"
+"""The only path that other sites may link to."""
+OPEN = ("/healthz", "/readyz")
+"""Paths that need no password. Supervisors poll them, and the responses reveal nothing about the cluster."""
 
 
 class HttpApp:
@@ -269,3 +284,55 @@ class EventBroadcaster:
         if has_changed:
             self._changed.set()
             self._changed = trio.Event()
+
+
+class AccessControl:
+    """Accepts only requests whose Host is an IP address, ``localhost`` or one of this agent's names."""
+
+    def __init__(self, names: Iterable[str], auth: str = "") -> None:
+        """Accept `names` and the machine's host name. If `auth` (``USER:PASSWORD``) is set, require it."""
+        self._credentials = b"Basic " + b64encode(auth.encode("utf-8", "surrogateescape")) if auth else b""
+        self._names = frozenset(name.lower().rstrip(".") for name in (*names, socket.gethostname()) if name)
+
+    def refuse(self, request: Request) -> Response | None:
+        """Return the error response for `request`, or None if the request is allowed."""
+        host = request.headers.get("host")
+        # browsers always send Host; only old clients omit it
+        if host is not None and not self._is_allowed_host(host):
+            reason = f"this agent is not called {host!r}: use its address, or name it with --http-name"
+            return error_response(HTTPStatus.MISDIRECTED_REQUEST, reason)
+        if _is_cross_site(request, host):
+            return error_response(HTTPStatus.FORBIDDEN, "cross-origin requests are not allowed")
+        if self._credentials and request.path not in OPEN and not self._has_password(request):
+            challenge = (("WWW-Authenticate", 'Basic realm="gossip", charset="UTF-8"'),)
+            return replace(error_response(HTTPStatus.UNAUTHORIZED, "a password is needed"), headers=challenge)
+        return None
+
+    def _has_password(self, request: Request) -> bool:
+        given = request.headers.get("authorization", "").encode("latin-1", "replace")
+        return hmac.compare_digest(given, self._credentials)
+
+    def _is_allowed_host(self, host: str) -> bool:
+        parts = split_host_port(host)
+        if parts is None:
+            return False
+        name = parts[0].lower().rstrip(".")
+        if name == "localhost" or name in self._names:
+            return True
+        try:
+            ip_address(name)
+        except ValueError:
+            return False
+        return True
+
+
+def _is_cross_site(request: Request, host: str | None) -> bool:
+    site = request.headers.get("sec-fetch-site", "none")
+    if site not in ("none", "same-origin"):
+        is_link = (
+            request.headers.get("sec-fetch-mode") == "navigate"
+            and request.headers.get("sec-fetch-dest") == "document"
+        )
+        return not (is_link and request.path == PAGE)
+    origin = request.headers.get("origin")
+    return origin is not None and origin.partition("://")[2] != host

@@ -6,20 +6,27 @@ responses and records are never interleaved.
 
 The connection keeps its `ConnectionSlot` up to date, so that the server can choose an idle or unauthenticated
 client to evict when it reaches its connection limit.
+
+`peer_uid` finds the local user at the other end. A Unix socket reports its peer. For TCP, the client's socket
+is looked up in the kernel's table of this network namespace (proc_net(5)), so that Serf's own client needs to
+send nothing extra.
 """
 
 import hmac
 import os
+import socket
+import struct
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
+from pathlib import Path
 
 import trio
 
 from gossip.agent.agent import Agent
 from gossip.agent.ipc.commands import COMMANDS, KEY_COMMANDS, CommandError
 from gossip.agent.ipc.output import Output
-from gossip.agent.ipc.peer_user import peer_uid
 from gossip.agent.ipc.subscriptions import EventFeed, EventStream, Monitor, QuerySubscription, Subscription
 from gossip.errors import GossipError, LocalProtocolError, RemoteProtocolError
 from gossip.ipc.bodies import Auth, Handshake, MonitorLevel, StopRequest, StreamFilter
@@ -64,6 +71,11 @@ KEYS_DENIED = (
     "permission denied: key operations need root or the agent's user on the agent's host (try sudo), "
     "or an agent with an RPC token"
 )
+
+_CREDENTIALS = struct.Struct("iII")  # pid, uid, gid
+_IPV4_MAPPED = bytes(10) + b"\xff\xff"
+_LOCAL, _REMOTE, _UID, _INODE = 1, 2, 7, 9
+"""Columns of /proc/net/tcp."""
 
 
 class IpcConnection:
@@ -363,3 +375,41 @@ class IpcConnection:
 
 def _as_bytes(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
+
+
+async def peer_uid(connection: trio.socket.SocketType) -> int | None:
+    """Return the user ID of the client; None if the client is on another host or has closed its socket."""
+    try:
+        if connection.family == socket.AF_UNIX:
+            credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+            return int(_CREDENTIALS.unpack(credentials)[1])
+        client, server = connection.getpeername()[:2], connection.getsockname()[:2]
+    except OSError:
+        return None
+    # Use a thread, because the socket table of a busy load balancer is long.
+    return await trio.to_thread.run_sync(_tcp_owner, client, server, abandon_on_cancel=True)
+
+
+def _tcp_owner(client: tuple[str, int], server: tuple[str, int]) -> int | None:
+    # An IPv6 socket can be one end of an IPv4 connection, so both tables may have the client.
+    for table, address_bytes in (("tcp", 4), ("tcp6", 16)):
+        wanted = (_table_entry(client, address_bytes), _table_entry(server, address_bytes))
+        with suppress(OSError), Path("/proc/net", table).open(encoding="ascii") as rows:
+            for row in map(str.split, rows):
+                # A closed socket has no inode, and the kernel lists it as root's.
+                if (row[_LOCAL], row[_REMOTE]) == wanted and row[_INODE] != "0":
+                    return int(row[_UID])
+    return None
+
+
+def _table_entry(endpoint: tuple[str, int], address_bytes: int) -> str:
+    """Return `endpoint` as the kernel prints it. An IPv6 address matches no row of the IPv4 table."""
+    host, port = endpoint
+    if ":" in host:
+        address = socket.inet_pton(socket.AF_INET6, host.partition("%")[0])
+    else:
+        address = _IPV4_MAPPED + socket.inet_aton(host)
+    if address_bytes < len(address):
+        address = address.removeprefix(_IPV4_MAPPED)
+    words = (int.from_bytes(address[at : at + 4], sys.byteorder) for at in range(0, len(address), 4))
+    return "".join(f"{word:08X}" for word in words) + f":{port:04X}"

@@ -10,11 +10,10 @@ import pytest
 import trio
 import trio.testing
 
-from gossip.agent.event_handlers import process
+from gossip.agent.event_handlers import scripts as scripts_module
 from gossip.agent.event_handlers.invocation import self_variables
-from gossip.agent.event_handlers.process import MAX_OUTPUT_BYTES
 from gossip.agent.event_handlers.schedule import MAX_QUEUED_EVENTS
-from gossip.agent.event_handlers.scripts import EventScripts
+from gossip.agent.event_handlers.scripts import MAX_OUTPUT_BYTES, EventScripts
 from gossip.agent.event_handlers.specification import parse_handlers
 from gossip.errors import ConfigError, LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import UserEventReceived
@@ -49,10 +48,10 @@ def handlers(*specifications):
 
 async def run_script(*arguments):
     """Run a script, and close the pipe of its background jobs afterwards."""
-    background = process.BackgroundOutput()
+    background = scripts_module.BackgroundOutput()
     async with trio.open_nursery() as nursery:
         await nursery.start(background.run)
-        result = await process.run_script(*arguments, background)
+        result = await scripts_module.run_script(*arguments, background)
         nursery.cancel_scope.cancel()
     return result
 
@@ -159,16 +158,16 @@ async def test_a_child_in_the_background_does_not_hold_up_its_script(tmp_path):
 
 
 async def test_background_jobs_can_print_after_their_scripts_up_to_a_limit(tmp_path, monkeypatch, nursery):
-    monkeypatch.setattr(process, "KILL_DELAY", 0.01)
-    monkeypatch.setattr(process, "MAX_BACKGROUND_PIPES", 2)
-    background = process.BackgroundOutput()
+    monkeypatch.setattr(scripts_module, "KILL_DELAY", 0.01)
+    monkeypatch.setattr(scripts_module, "MAX_BACKGROUND_PIPES", 2)
+    background = scripts_module.BackgroundOutput()
     await nursery.start(background.run)
     job = "(until [ -e go ]; do sleep 0.05; done; head -c 200000 /dev/zero; echo $? >$1.new; mv $1.new $1) &"
     results = [tmp_path / name for name in ("oldest", "second", "third")]
     try:
         for result in results:
             script = f"cd {tmp_path}; set {result.name}; {job}"
-            assert await process.run_script(script, {}, b"", 3600, background) == (0, b"")
+            assert await scripts_module.run_script(script, {}, b"", 3600, background) == (0, b"")
         await trio.testing.wait_all_tasks_blocked()
     finally:
         (tmp_path / "go").touch()
@@ -184,7 +183,7 @@ async def test_script_gets_the_variables_that_the_launcher_hid(monkeypatch):
 
 
 async def test_missing_shell_is_named_once(monkeypatch, caplog):
-    monkeypatch.setattr(process, "SHELL", "/no/bin/sh")
+    monkeypatch.setattr(scripts_module, "SHELL", "/no/bin/sh")
     async with running("a", "127.0.31.3", event_handlers=("user=true",)) as a:
         for _ in range(2):
             a.send_event("deploy", coalesce=False)

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from gossip.agent.ipc.peer_user import peer_uid
+from gossip.agent.ipc.connection import peer_uid
 from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from tests.integration.agent.keys_harness import NEW, OLD

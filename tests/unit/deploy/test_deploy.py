@@ -4,11 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER
-from gossip.deploy.deploy import CANCEL_TIME, LEFTOVER_TIME, deploy
+from gossip.deploy.deploy import ASK_INTERVAL, CANCEL_TIME, LEFTOVER_TIME, deploy
 from gossip.deploy.host import AgentLostError, Interrupted, MemberView
 from gossip.deploy.outcome import Result
 from gossip.deploy.own_hold import RECONNECT_TIME
-from gossip.deploy.queue import ASK_INTERVAL
 from gossip.deploy.soak import MAX_EXTENSION
 from gossip.drain import protocol
 from gossip.drain.hold_query import MAX_KNOWN_FAILURES, Counters, Question, Report, Verdict

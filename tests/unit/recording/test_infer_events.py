@@ -2,7 +2,7 @@
 
 import pytest
 
-from gossip.recording.infer_events import EventInferrer
+from gossip.recording.format_1 import EventInferrer
 from gossip.recording.inputs import RecordedCall, plain
 from gossip.serf.effects import (
     MemberFailed,

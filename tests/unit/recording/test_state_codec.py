@@ -15,12 +15,15 @@ import gossip.serf
 import gossip.swim
 from gossip.recording import framing as rows
 from gossip.recording import state_codec
-from gossip.recording.allowed_types import ENUMS, METHODS, PARTS, TIMERS
 from gossip.recording.framing import RecordingError, pack_row, unpack_rows
 from gossip.recording.state_codec import (
+    ENUMS,
     MAX_CONFIG_INT,
     MAX_DURATION,
+    METHODS,
     MIN_DURATION,
+    PARTS,
+    TIMERS,
     dump_state,
     load_state,
 )

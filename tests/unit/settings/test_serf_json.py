@@ -4,9 +4,8 @@ import pytest
 
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
-from gossip.agent.config.sources import load_config
+from gossip.agent.config.sources import MAX_FILES, load_config
 from gossip.errors import ConfigError
-from gossip.settings.config_files import MAX_FILES
 from gossip.settings.setting import settings_of
 from gossip.settings.unsupported import absent_flag, absent_key
 from tests.unit.settings.serf_json_harness import SERF_FLAGS, error_of, load, write

@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from gossip.serf.config import SerfConfig
 from gossip.sim.cluster import Cluster
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.invariants.separation import SEPARATION, Separation
-from gossip.sim.two_sites import TwoSites
+from gossip.sim.two_sites import SEPARATION, Separation, TwoSites
 from gossip.swim.config import SwimConfig
 from tests.unit.sim.harness import advance, breaks, until
 
