@@ -17,8 +17,7 @@ from benchmarks.comparison.proc import cpu_seconds, memory
 from benchmarks.growth.instruments import StallMeter, cpu_with_children, wakeups
 from benchmarks.growth.report import Figures
 from benchmarks.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
-from lb.haproxy.api.observer import QUIET_TIME
-from lb.haproxy.api.poll_schedule import FULL_INTERVAL_PER_SERVER
+from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, QUIET_TIME
 
 MIB = 2**20
 SETTLE_MARGIN = 3.0

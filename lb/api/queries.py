@@ -1,5 +1,7 @@
 """The GET handlers of the control socket: ``gossip-lb status``, ``plan``, ``history`` and ``diff``."""
 
+import re
+from difflib import unified_diff
 from http import HTTPStatus
 
 import trio
@@ -8,12 +10,12 @@ from msgspec.structs import asdict
 
 from gossip.errors import ConfigError
 from gossip.serving.http_message import Request, Response, Routes, as_json, as_long_json, error_response
-from lb.api.diff import unified
 from lb.controller import Controller
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest
+from lb.haproxy.files.edit_backup import MAX_COMPARED_LINES
 from lb.haproxy.files.history import History
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.status import Blocker
@@ -26,6 +28,8 @@ from lb.status.reporter import StatusReporter, as_json_fields
 STATUS, PLAN, HISTORY, DIFF = "/v1/status", "/v1/plan", "/v1/history", "/v1/diff/"
 OK, HELD, BROKEN = "ok", "held", "broken"
 """The values of ``verdict``, which determines the exit code of ``gossip-lb status``."""
+
+_DIGEST = re.compile(rb"^([ \t]*setenv \w+|# digest|# backends) [0-9a-f]{64}$", re.MULTILINE)
 
 
 class QueryHandlers:
@@ -165,3 +169,15 @@ class QueryHandlers:
         names = (str(entries[first].id) if first >= 0 else "nothing", str(entries[last].id))
         before, after = (content or b"" for content in contents)
         return as_json({"diff": await trio.to_thread.run_sync(unified, before, after, names)})
+
+
+def unified(before: bytes, after: bytes, names: tuple[str, str]) -> str:
+    """Compare two versions of haproxy.cfg like ``diff -u``. Return "" if they are equal.
+
+    Digests are masked, because they always differ. This can be slow, so call it in a thread.
+    """
+    contents = (_DIGEST.sub(rb"\1 ...", text) for text in (before, after))
+    old, new = (text.decode("utf-8", "replace").split("\n") for text in contents)
+    if len(old) + len(new) > MAX_COMPARED_LINES:
+        return f"too large to compare: {len(old)} lines before, {len(new)} lines after"
+    return "\n".join(unified_diff(old, new, *names, lineterm=""))

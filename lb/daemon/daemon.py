@@ -7,20 +7,30 @@ A membership change takes this path to HAProxy::
 `Daemon.run` lists the code that gossip-lb adds to the agent, as one `gossip.agent.agent.Extension`. The tag
 ``role=lb`` and the seeds are ordinary settings of that agent. A task that fails is restarted, and does not
 disturb the others. Only `ConfigError` and `StartError` stop the agent.
+
+`ControlPlane` has the components that need a running agent: status, commands, and other members' queries.
 """
 
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
 
 import trio
 
-from gossip.agent.agent import EXIT_LEFT, Agent, BackgroundTask, Extension
+from gossip.agent.agent import EXIT_LEFT, Agent, BackgroundTask, Extension, Section
 from gossip.agent.service import run as run_agent
-from gossip.errors import ConfigError
+from gossip.errors import ConfigError, StartError
+from gossip.serf.members import MemberStatus
+from gossip.serving.http_message import Routes
+from gossip.serving.listener import open_unix_listener
+from lb.api.commands import CommandHandlers
+from lb.api.queries import QueryHandlers
+from lb.certificates.published import CertificateSet
 from lb.certificates.service import CertificateService, Worker
 from lb.controller import Controller, DecisionTrigger
-from lb.daemon.control_plane import ControlPlane, Core
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
 from lb.daemon.reloads import Reloads, SettingsSource
@@ -37,17 +47,124 @@ from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.history import FOLDER_NAME, History
 from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.outage_monitor import OutageMonitor
+from lb.haproxy.render.https import UNLISTED_PROXY_VARIABLE
+from lb.haproxy.render.renderer import ConfigRenderer
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.restore import RestoredServers
+from lb.haproxy.sync.status import GRACE
 from lb.haproxy.sync.target import SyncTarget
+from lb.peer_group import peer_balancers
 from lb.peers.cache import read_peer_cache, seeds, update_peer_cache
+from lb.peers.drain_replication import DrainReplication
 from lb.peers.drain_store import DrainStore, FullError
+from lb.peers.drift_monitor import DriftMonitor
+from lb.queries.hold_inquiry import Blockers
+from lb.queries.release_history import ReleaseHistory
+from lb.queries.responder import DrainResponder
 from lb.settings.loader import Settings
 from lb.site.host_facts import validator_of
 from lb.site.model import Site
 from lb.state_files.directory import SwapError
+from lb.status.certificates import proxy_advice
+from lb.status.outcome import Outcomes
+from lb.status.reporter import StatusReporter, StatusSources
 
 log = logging.getLogger("lb")
+
+log = logging.getLogger("lb")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Core:
+    """The components of gossip-lb that exist before the agent starts."""
+
+    current: CurrentSite
+    target: SyncTarget
+    applier: ConfigApplier
+    balancer: HAProxyBalancer
+    controller: Controller
+    traffic: TrafficTask
+    drains: DrainStore
+    history: History
+    certificates: CertificateService
+
+
+class ControlPlane:
+    """Connects `core` to operators and to other members. The control socket also serves `more_routes`."""
+
+    def __init__(self, agent: Agent, core: Core, more_routes: Routes) -> None:
+        config = core.current.site.settings
+        self._agent = agent
+        self._core = core
+        self._releases = ReleaseHistory()
+        self._responder: DrainResponder | None = None  # each call of `run` has a new one
+        self._cached_advice: tuple[ConfigRenderer | None, str] = None, ""
+        peers, role = partial(peer_balancers, agent), f"{config.role_tag}={config.role}"
+        self.drift = DriftMonitor(
+            agent, role, lambda: core.current.site.settings.backends, config.settle_max + GRACE
+        )
+        sources = StatusSources(
+            drifted=lambda: self.drift.drifted,
+            failed_balancers=partial(peers, MemberStatus.FAILED),
+            findings=lambda: core.traffic.findings,
+            advice=self._advice,
+            proxy_advice=self._proxy_advice,
+            routes=lambda: core.current.site.settings.routes,
+            certificates=self._certificates,
+            other_balancers=peers,
+            release_history=self._releases,
+        )
+        controller, applier, target = core.controller, core.applier, core.target
+        self._reporter = StatusReporter(agent, controller, applier, target.haproxy.observer, sources)
+        outcomes = Outcomes(controller, applier, target, self._reporter)
+        self._replication = replication = DrainReplication(agent, core.drains, controller, outcomes)
+        queries = QueryHandlers(self._reporter, controller, core.balancer, applier, target, core.history)
+        commands = CommandHandlers(target.changes, applier, core.history, core.drains, replication, outcomes)
+        self._routes = queries.routes | commands.routes | more_routes
+        self.section = Section("lb", self._reporter.read_json, self._reporter.collect)
+
+    async def finish_drains(self) -> None:
+        """Return when no leaving member waits for this load balancer to drain its servers."""
+        if self._responder is not None:
+            await self._responder.finish()
+
+    def _advice(self) -> str:
+        site = self._core.current.site
+        if self._cached_advice[0] is not site.renderer:  # the dashboard asks often
+            self._cached_advice = site.renderer, site.health_check_note(self._core.controller.decisions.plan)
+        return self._cached_advice[1]
+
+    async def _proxy_advice(self) -> str:
+        site = self._core.current.site
+        if site.certificates is None or not site.certificates.found.automatic_hosts:
+            return ""
+        socket = CommandSocket(site.settings.sockets.admin, site.settings.runtime_timeout)
+        try:
+            return proxy_advice(await socket.ask(f"get var {UNLISTED_PROXY_VARIABLE}"))
+        except HAProxyError:
+            return ""  # the status already says that HAProxy does not respond
+
+    def _certificates(self) -> CertificateSet | None:
+        running = self._core.applier.running
+        return self._core.certificates.served_by(running.content if running else None)
+
+    def _blockers(self) -> Blockers:
+        applier = self._core.applier
+        return Blockers(str(applier.freeze or ""), applier.status.fault(trio.current_time()))
+
+    async def run(self) -> None:
+        """Serve the control socket and answer other members, until cancelled."""
+        agent, core = self._agent, self._core
+        if (running := await core.target.running.read_good()) is not None:
+            self.drift.note(running)
+        drains = DrainResponder(agent, core.controller.policy, core.balancer, self._releases, self._blockers)
+        self._responder = drains
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._replication.run)
+            nursery.start_soon(drains.run)
+            nursery.start_soon(self.drift.run)
+            nursery.start_soon(self._reporter.run)
+            await serve_control_socket(core.current.site.settings.control_socket, self._routes)
 
 
 @asynccontextmanager
@@ -279,3 +396,19 @@ class Daemon:
         elif self._supervisor.pid is not None:
             extra = {"pid": self._supervisor.pid, "stop_with": "gossip-lb stop-haproxy"}
             log.info("haproxy keeps serving", extra=extra)
+
+
+async def serve_control_socket(path: Path, routes: Routes) -> None:
+    """Serve `routes` on the Unix socket `path` until cancelled.
+
+    This is the control socket: HTTP next to haproxy.cfg, accessible only to this user.
+    If the socket cannot be opened, log a warning and return. The load balancer keeps running without it.
+    """
+    try:
+        listener = await open_unix_listener(path, "commands", "--config-path")
+    except (ConfigError, StartError) as error:
+        log.warning("commands are not answered", extra={"reason": str(error)})
+        return
+    from gossip.serving.http_server import HttpServer  # imported late, to keep startup fast
+
+    await HttpServer(listener, routes).run()

@@ -1,8 +1,12 @@
-"""Prepares the directory of haproxy.cfg for a start of gossip-lb. All functions block."""
+"""Prepares the directory of haproxy.cfg for a start of gossip-lb. All functions block.
+
+`lost_frontends` finds the frontend lines that a start would remove from a generated haproxy.cfg.
+"""
 
 import logging
 import os
-from collections.abc import Sequence
+import re
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from gossip.errors import ConfigError
@@ -10,10 +14,14 @@ from gossip.settings.locations import why_directory_is_unreadable
 from lb.certificates.service import CertificateService
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
+from lb.haproxy.config.parser import WAIT_NAME, sections
 from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
+from lb.haproxy.render.https import is_https_line
+from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
+from lb.haproxy.render.waiting import NEEDS_RESPONSE
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.takeover.take_over import take_over
@@ -21,7 +29,6 @@ from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import Settings, backends_by_service
 from lb.site.load import open_certificates, prepare_site
-from lb.site.lost_lines import lost_frontends
 from lb.site.model import Site
 from lb.site.verify import STOP_A_START, Candidate, carried_lines_validator, require
 from lb.state_files.directory import SwapError
@@ -31,6 +38,9 @@ log = logging.getLogger("lb")
 
 MAX_LOST = 20
 """Maximum number of removed frontend lines that the warning lists."""
+
+_ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
+"""The start of a route's condition, up to the end of its sample expression."""
 
 
 def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateService]:
@@ -132,3 +142,35 @@ def _must_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
         return False
     back_up_edit(file, found.good, found.content)
     return True
+
+
+def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
+    """Return the frontend lines in `found` that came from another template, or from other settings."""
+    config, content = site.settings, found.generated_content
+    if content is None or config.template or site.mode.keeps_existing_lines:
+        return ()
+    kept = {key for key, _ in _frontend_lines(site.renderer.render(make_plan((), site.plan).plan))}
+    # Earlier versions and custom templates write each route as a rule of its own.
+    kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
+    lost = (line for key, line in _frontend_lines(content) if key not in kept)
+    # The lines for HTTPS depend on the certificates, which change without the settings.
+    return tuple(line for line in lost if not (config.https_listen and is_https_line(line)))
+
+
+def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:
+    """Yield a key and a description for each frontend line. Keys ignore how a version implements routes."""
+    for section in sections(content):
+        is_frontend = section.keyword in ("frontend", "listen") and section.name != WAIT_NAME
+        for line in section.lines if is_frontend else ():
+            text = " ".join(line.words)
+            described = f"{section}: {text}"
+            if text.startswith(KEY_PREFIX):
+                yield text, text
+            elif text.startswith("use_backend ") and _ROUTE_SAMPLE.search(text):
+                yield _route_rule_key(text), described
+            elif VARIABLE_PREFIX not in text and not text.startswith(".") and NEEDS_RESPONSE not in text:
+                yield described, described
+
+
+def _route_rule_key(rule: str) -> str:
+    return _ROUTE_SAMPLE.sub("{", rule)

@@ -1,4 +1,4 @@
 """Responds to the queries of members about their own servers: is it drained, and whose turn is it?
 
-Only `responder` and `release_monitor` do I/O, and nothing here knows HAProxy.
+Only `responder` does I/O, and nothing here knows HAProxy.
 """

@@ -1,8 +1,12 @@
-"""Connects `open_queries` to an agent and a load balancer: receives queries, polls, and responds."""
+"""Connects `open_queries` to an agent and a load balancer: receives queries, polls, and responds.
+
+`monitor_releases` polls while a release has not proven itself, and records how that release serves.
+"""
 
 import logging
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NoReturn
 
 import trio
 
@@ -14,16 +18,21 @@ from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
 from lb.policy.snapshot import Policy
+from lb.queries.backend_hosts import Snapshot
 from lb.queries.hold_inquiry import Blockers
 from lb.queries.leaves import Leave
 from lb.queries.open_queries import MARGIN, SLOW_INTERVAL, DrainQueries, PendingResponse
 from lb.queries.release_history import ReleaseHistory
-from lb.queries.release_monitor import monitor_releases
 
 MIN_POLL_TIME = 0.5
 """Seconds that a poll may take even if a query is due earlier."""
 
 log = logging.getLogger("lb")
+
+MIN_INTERVAL = 1.0
+"""Minimum seconds between two checks of whether the releases serve well."""
+INTERVAL_PER_SERVER = 0.003
+"""Seconds, per server, between two such checks."""
 
 
 class DrainResponder:
@@ -107,3 +116,23 @@ class DrainResponder:
             log.info(
                 "told a leaving member about its server", extra=extra | {"after": Seconds(now - leave.began)}
             )
+
+
+async def monitor_releases(policy: Policy, balancer: DrainingBalancer, history: ReleaseHistory) -> NoReturn:
+    """Keep `history` up to date until cancelled. While all releases are proven, `balancer` is not read."""
+    while True:
+        last_check = trio.current_time()
+        await trio.sleep(max(MIN_INTERVAL, INTERVAL_PER_SERVER * len(policy.snapshot.plan.servers)))
+        await balancer.wait_while_quiet()
+        history.retain(policy.snapshot.members)
+        unread = Snapshot(policy.snapshot, None, balancer.error_rates, history, trio.current_time())
+        backends = unread.unproven_backends()
+        if not backends:
+            continue
+        view = await balancer.view(newer_than=last_check, backends=backends)
+        if view is None:
+            continue
+        snapshot = Snapshot(policy.snapshot, view.servers, balancer.error_rates, history, trio.current_time())
+        for backend in backends:
+            await trio.lowlevel.checkpoint()  # a full backend takes tens of milliseconds
+            snapshot.record_releases(backend)

@@ -2,10 +2,16 @@
 
 `docs/design/simulator.md` lists the commands. Each command is a generator (a `Script`), which yields whenever
 it must wait for some time or for an agent to stop.
+
+On a container host, one agent advertises several containers, which outlive that agent.
+
+A container is published on a port of its host. The container engine gives a free port to the next container,
+whichever service that container runs.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 from itertools import takewhile
@@ -15,9 +21,9 @@ from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.protocol import QUERY_TIMEOUT, query_times
 from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
+from gossip.serf.tags import SERVICE
 from gossip.sim.cluster import NO_HOST
 from lb.sim.balancer import Leave
-from lb.sim.containers import start_container, stop_container
 from lb.sim.roles import POOL, POOLS, UNLABELLED, is_balancer
 from lb.sim.servers import Release
 
@@ -354,3 +360,26 @@ class SiteActions:
     def _kill_if_running(self, leave: Leave) -> None:
         if leave.host.life == leave.life:
             self._cluster.crash(leave.host)
+
+
+def start_container(servers: Servers, host: Host, port: int, service: str) -> None:
+    """Start a container of `service` on `port`, replacing any container that has the port."""
+    servers.stop(host, port)
+    servers.listen(host, port, service)
+    _advertise(servers, host)
+
+
+def stop_container(servers: Servers, host: Host, port: int) -> None:
+    """Stop the container on `port`, if there is one."""
+    servers.stop(host, port)
+    _advertise(servers, host)
+
+
+def _advertise(servers: Servers, host: Host) -> None:
+    """Make the tags of `host` list its labelled containers, as ``gossip agent --docker`` does."""
+    ports: dict[str, list[str]] = defaultdict(list)
+    for port, process in sorted(servers.ports_of(host).items()):
+        if process.backend != UNLABELLED:
+            ports[SERVICE + process.backend].append(f":{port}")
+    tags = {tag: value for tag, value in host.tags.items() if not tag.startswith(SERVICE)}
+    servers.set_tags(host, tags | {tag: " ".join(values) for tag, values in ports.items()})

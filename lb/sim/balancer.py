@@ -8,11 +8,14 @@ controls a simulated HAProxy (`lb.sim.haproxy`), to which clients send requests.
 Unless the scenario has operator commands (`lb.sim.actions`), a load balancer only observes: the cluster
 behaves the same with and without it. `lb.sim.change_invariants` checks each configuration change, and
 `lb.sim.availability` and `lb.sim.routing` check each request.
+
+`SimulatedResponder` runs the real `DrainQueries` on virtual time, as `lb.queries.responder` does on Trio.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from functools import lru_cache, partial
 from math import inf
 from random import Random
@@ -22,6 +25,8 @@ from msgspec.structs import replace
 
 from gossip.drain.holds import holds_in
 from gossip.drain.protocol import CUT, DRAIN, TAG
+from gossip.errors import LocalProtocolError
+from gossip.serf.effects import QueryReceived
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery
 from gossip.settings.duration import parse_duration
@@ -36,12 +41,12 @@ from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.traffic.states import State
 from lb.policy.updates import BalancerUpdates, Drain
+from lb.queries.open_queries import DrainQueries
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
 from lb.sim.haproxy import SimulatedHAProxy
 from lb.sim.history import MemberProcess, SwapHistory
-from lb.sim.responder import SimulatedResponder
 from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, WAIT_FOR_SERVER, is_container_host
 from lb.sim.routing import RoutingCheck
 from lb.sim.servers import ServerProcess, Servers
@@ -56,6 +61,7 @@ if TYPE_CHECKING:
     from lb.policy.decision import PlanStep
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Rejection, Server
+    from lb.policy.snapshot import Policy
     from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest, WorkerServer
@@ -395,3 +401,59 @@ def _registration_of(server: Server) -> Registration:
 
 def _ignore(_problem: Rejection | MappedName) -> None:
     """Ignore a report of a rejected member or a substituted name. The simulation does not log these."""
+
+
+class SimulatedResponder:
+    """Answers the queries that reach the load balancer on `host`, until its process stops.
+
+    `on_leave` gets each response to a leave, because the simulator sends those queries past the network.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        host: Host,
+        policy: Policy,
+        monitor: TrafficMonitor,
+        on_leave: Callable[[PendingResponse], None],
+    ) -> None:
+        self._cluster = cluster
+        self._host = host
+        self._node = host.node
+        self._monitor = monitor
+        self._on_leave = on_leave
+        self._queries = DrainQueries(policy, monitor.error_rates, monitor.now, monitor.history)
+        policy.on_member.append(self._queries.observe)
+        self._is_polling = False
+
+    def observe(self, effects: Sequence[Effect]) -> None:
+        """Take the agent's effects."""
+        for effect in effects:
+            if isinstance(effect, QueryReceived):
+                self.receive(effect.query)
+
+    def receive(self, query: IncomingQuery) -> None:
+        """Take one query."""
+        assert self._node is not None, "a responder without an agent"
+        self._queries.add(query, self._node.member(query.source_node), self._monitor.now)
+        if not self._is_polling:
+            self._is_polling = True
+            self._cluster.schedule.at(self._cluster.now, self._poll)
+
+    def _poll(self) -> None:
+        host, node = self._host, self._host.node
+        self._is_polling = not self._queries.is_empty
+        if node is None or node is not self._node or not self._is_polling:
+            return
+        if host.stall is PauseMode.NONE:
+            for response in self._queries.respond(self._monitor.read(), self._monitor.now):
+                if response.leave is not None:
+                    self._on_leave(response)
+                    continue
+                for query in response.queries:
+                    with suppress(LocalProtocolError):  # this query has timed out
+                        node.respond(query, response.payload, host.local_time(self._cluster.now))
+                self._cluster.driver.flush(host)
+        self._cluster.schedule.at(
+            self._cluster.now + self._queries.poll_interval(self._monitor.now), self._poll
+        )

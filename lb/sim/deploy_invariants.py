@@ -2,6 +2,10 @@
 
 A deploy may break a promise only if it has said so in a warning. Each warning excuses only the load balancers
 that it names.
+
+`RecoveryCheck` has the invariant that a site serves again without an operator, once its applications are
+healthy. `lb.sim.availability` excuses every server that a deploy has left drained. This invariant does so
+only if its release is bad, or if its deploy was killed or interrupted, so that nobody knows what it runs.
 """
 
 from __future__ import annotations
@@ -9,19 +13,23 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NoReturn
 
+from gossip.deploy.outcome import Result
 from gossip.drain.holds import RELEASE_SEPARATOR, holds_in
 from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
+from gossip.sim.host import PauseMode
 from lb.queries.backend_hosts import ABSENT_TIME
 from lb.sim.balancer import PLAN
-from lb.sim.roles import BACKEND, POOL
+from lb.sim.roles import BACKEND, POOL, POOLS
+from lb.sim.servers import Release
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from gossip.deploy.outcome import DeployOutcome
+    from gossip.sim.host import Host
     from lb.policy.plan import Server
     from lb.sim.balancer import SimulatedBalancer
     from lb.sim.deploy_host import SimulatedDeploy, Site
@@ -42,6 +50,10 @@ _NO_BALANCER = "this agent knows no load balancer"
 _ABSENT = r"going on without load balancer .*\b{} \(|" + _NO_BALANCER
 _SERVING = _ABSENT + "|{}: a backend has no other server"
 _BUSY = _SERVING + "|{}: .* still open after"
+
+RECOVERS = "a site recovers without an operator once its applications are healthy"
+MAX_RECOVERY_TIME = 5.0
+"""Seconds for which a backend may have a healthy application, but no server in rotation."""
 
 
 class DeployCheck:
@@ -159,3 +171,54 @@ class DeployCheck:
 
 def _has_warned(deploy: SimulatedDeploy, pattern: str, balancer: str) -> bool:
     return any(re.match(pattern.replace("{}", balancer), warning) for warning in deploy.warnings)
+
+
+class RecoveryCheck:
+    """Checks the invariant from the first of `deploys` on. That list grows during the run."""
+
+    def __init__(
+        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
+    ) -> None:
+        self._site = site
+        self._balancers = balancers
+        self._deploys = deploys
+        self._unused_since: dict[tuple[str, str], float] = {}  # by load balancer and healthy host
+
+    def note_tick(self) -> None:
+        """Check all load balancers."""
+        if not self._deploys:
+            return
+        now = self._site.cluster.now
+        unused = [
+            (name, host) for name in self._balancers for pool in POOLS for host in self._unused(name, pool)
+        ]
+        self._unused_since = {pair: self._unused_since.get(pair, now) for pair in unused}
+        for (name, host), since in self._unused_since.items():
+            if now >= since + MAX_RECOVERY_TIME:
+                detail = f"{name} has no server, although {host} has been healthy since {since:g} s"
+                raise InvariantViolationError(RECOVERS, "\n".join((detail, *self._site.log)), now)
+
+    def _unused(self, balancer: str, pool: str) -> list[str]:
+        """Return the hosts that `balancer` should use, if it has no server of `pool` in rotation."""
+        if self._balancers[balancer].haproxy.is_serving(pool):
+            return []
+        source, servers = self._site.cluster.hosts[balancer], self._site.servers
+        reachable = (each for address, each in servers.of(pool) if servers.connect(source, address) is each)
+        healthy = (each.owner for each in reachable if each.release is Release.GOOD)
+        return [name for name in healthy if self._is_known(name, source) and self._is_installed(name)]
+
+    def _is_known(self, name: str, balancer: Host) -> bool:
+        """Return whether gossip-lb is running, and has the current state of the host `name`."""
+        if balancer.node is None or balancer.stall is not PauseMode.NONE:
+            return False
+        member, node = balancer.node.member(name), self._site.cluster.hosts[name].node
+        if member is None or node is None:
+            return False
+        return member.status is MemberStatus.ALIVE and member.tags == node.tags
+
+    def _is_installed(self, name: str) -> bool:
+        """Return whether no deploy is running on the host, and all commands there have finished."""
+        outcomes = [deploy.outcome for deploy in self._deploys if deploy.name == name]
+        if None in outcomes:
+            return False
+        return all(each.result in (Result.OK, Result.UNHEALTHY) for each in outcomes if each and each.changed)

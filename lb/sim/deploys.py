@@ -18,9 +18,8 @@ from gossip.sim.cluster import NO_HOST
 from gossip.sim.executor import BLOCKED
 from gossip.sim.network import NetworkFault
 from lb.sim.deploy_host import DeployCommand, SimulatedDeploy, Site
-from lb.sim.deploy_invariants import DeployCheck
+from lb.sim.deploy_invariants import DeployCheck, RecoveryCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
-from lb.sim.recovery import RecoveryCheck
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ BACKEND = {"role": "backend", "port": "8000"}
 POOL, POOLS = "pool", ("web", "api")
 """The tag that names a server's backend, and the backends. A server without the tag is in the first one."""
 CONTAINER_POOLS = ("shop", "admin")
-"""Backends whose servers are containers (see `lb.sim.containers`)."""
+"""Backends whose servers are containers (see `lb.sim.actions`)."""
 UNLABELLED = "unlabelled"
 """The service of an application that no agent advertises."""
 OUTLIVES = {"outlives": "agent"}

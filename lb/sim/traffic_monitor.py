@@ -1,6 +1,6 @@
 """Polls a simulated HAProxy, and runs the real error rates, judge and release history on virtual time.
 
-On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.release_monitor` do
+On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.responder` do
 this. Of the judge's actions, only ejections apply here, because probes would change the cluster's behaviour.
 `lb.sim.traffic` applies all of them. With ``wait_for_server``, members are probed, unverified servers are
 drained, and the judge chooses the interval of its polls.

@@ -40,7 +40,7 @@ AREAS = {
     ],
 }
 """The source files that each test directory must cover."""
-OMITTED = "lb/queries/responder.py,lb/queries/release_monitor.py"
+OMITTED = "lb/queries/responder.py"
 """The Trio tasks around the drain decisions. Integration tests run them."""
 
 EXCLUDED_LINES = (

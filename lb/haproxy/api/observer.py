@@ -10,13 +10,16 @@ rules keep the cost low:
 - Once the worker has shown no activity for `QUIET_TIME`, a response without activity is not parsed, and
   the tasks receive only one view every `QUIET_TIME`.
 - On a large site, a poll usually asks only for the rows of the backends. These show whether requests have
-  arrived, and whether the number of usable servers has changed. `poll_schedule` says when the servers of
+  arrived, and whether the number of usable servers has changed. `due_reading` says when the servers of
   such *active* backends are read, and when all servers are. On a small site, every poll reads all servers.
+
+`due_reading` decides how much a poll reads. The larger the site, the less often its servers are read.
 """
 
 import math
 import re
 from collections.abc import Awaitable, Callable, Collection
+from enum import Enum, auto
 
 import trio
 from msgspec import Struct
@@ -25,7 +28,6 @@ from msgspec.structs import replace
 from gossip.serving.batches import collect_in_batches
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.poll_schedule import Due, due_reading
 from lb.haproxy.api.server_table import parse_identity
 from lb.policy.error_rate import ErrorRates
 from lb.policy.view import ServerName, WorkerView
@@ -49,6 +51,28 @@ _CHECK_RESULTS = (f"{show_stat.FIRST_CHECK},", "OK,")
 """The number of these texts changes when a health check has a new result that changes no server's state."""
 _BACKEND = re.compile(rf"\n([^,\n]*+),BACKEND,({_CELL}{{2}}(\d*),{_CELL}{{18}}){_CELL}{{4}}(\d+),")
 """Captures a backend's name, its columns up to ``chkdown``, its ``scur`` and its ``iid``."""
+
+ACTIVE_INTERVAL_PER_SERVER = 0.0005
+"""Minimum seconds, per server of the site, between two polls of the active backends' servers."""
+FULL_INTERVAL_PER_SERVER = 0.002
+"""Seconds, per server, between two polls of all servers."""
+
+
+class Due(Enum):
+    """The rows of ``show stat`` that a poll reads."""
+
+    ALL_SERVERS = auto()
+    ACTIVE_SERVERS = auto()
+    BACKENDS = auto()
+
+
+def due_reading(now: float, servers: int, *, all_polled_at: float, active_polled_at: float) -> Due:
+    """Return what a poll reads at `now`, on a site with this number of `servers`."""
+    if now >= all_polled_at + FULL_INTERVAL_PER_SERVER * servers:
+        return Due.ALL_SERVERS
+    if now >= active_polled_at + ACTIVE_INTERVAL_PER_SERVER * servers:
+        return Due.ACTIVE_SERVERS
+    return Due.BACKENDS
 
 
 class _Backend(Struct, frozen=True):

@@ -6,6 +6,8 @@ needs a reload if the files have a different digest, even if they changed while 
 
 There is no stored digest for a worker that another process started. That worker has loaded the current files
 if it started after their last change.
+
+`find_references` finds the certificate and key files that a configuration names, without I/O.
 """
 
 import logging
@@ -13,7 +15,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 
 import trio
@@ -22,13 +24,9 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from gossip.system.safe_read import read_bounded
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.config.certificate_paths import (
-    CertificateReference,
-    companions,
-    find_references,
-    list_entries,
-)
+from lb.haproxy.config.bind import Variables, expand_variables, variables_after
 from lb.haproxy.config.includes import FileSet, IncludedFile, read_file_set
+from lb.haproxy.config.parser import sections, split_words
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.inspection import environment, files_read_by, working_directory
 from lb.haproxy.sync.worker_record import START_MARGIN, started_after_change
@@ -52,6 +50,83 @@ MAX_WATCHED_PATHS = 10 * MAX_WATCHED_FILES
 """The same limit, including the names of keys and bundles that HAProxy would load if they existed."""
 _NOT_CERTIFICATES = (".ocsp", ".issuer", ".sctl")
 """Suffixes of files in a directory that change without a renewal, or only together with a certificate."""
+
+_DIRECTIVES = ("bind", "default-bind", "ssl-f-use", "server", "default-server", "server-template", "load")
+"""The directives whose options can name a certificate."""
+_BASES = ("crt-base", "key-base")
+_BUNDLE_SUFFIXES = ("", ".rsa", ".ecdsa", ".dsa")
+
+
+class CertificateReference(Struct, frozen=True):
+    """A file or directory that the configuration names."""
+
+    path: Path
+    list_base: Path | None = None  # only for a ``crt-list``: the directory of its relative entries
+
+
+def find_references(
+    files: Iterable[IncludedFile], directory: Path, variables: Variables | None
+) -> tuple[CertificateReference, ...]:
+    """Return the certificates, keys and lists that `files` name. A path with an unknown variable is skipped.
+
+    `files` are in load order. `directory` is HAProxy's working directory, and `variables` its environment.
+    """
+    found: list[CertificateReference] = []
+    start, global_bases = directory, dict[str, str]()
+    for file in files:
+        for section in sections(file.content):
+            bases = global_bases if section.keyword == "global" else dict(global_bases)
+            for line in section.lines:
+                variables = variables_after(line, variables)
+                if line.words[0] not in (*_DIRECTIVES, *_BASES, "default-path"):
+                    continue
+                keyword, *words = (expand_variables(word, variables) or "" for word in line.words)
+                if keyword in _BASES and words:
+                    bases[keyword] = words[0]
+                elif keyword == "default-path":
+                    start = _default_path(words, directory, file.path)
+                else:
+                    found += _references(words, start, bases)
+    return tuple(dict.fromkeys(found))
+
+
+def _default_path(words: list[str], directory: Path, file: Path) -> Path:
+    """Return the directory for relative paths after a ``default-path`` line with the arguments `words`."""
+    match words:
+        case ["config"]:
+            return file.parent
+        case ["parent"]:
+            return file.parent.parent
+        case ["origin", path]:
+            return directory / path
+        case _:
+            return directory
+
+
+def _references(words: list[str], start: Path, bases: dict[str, str]) -> Iterator[CertificateReference]:
+    certificates, keys = (start / bases.get(base, "") for base in _BASES)
+    for option, value in pairwise(words):
+        if not value or value.startswith("@"):  # "@" refers to a ``load`` line, which names the file
+            continue
+        if option in ("crt", "default-crt"):
+            yield CertificateReference(certificates / value)
+        elif option == "key":
+            yield CertificateReference(keys / value)
+        elif option == "crt-list":
+            yield CertificateReference(start / value, list_base=certificates)
+
+
+def list_entries(content: bytes, base: Path) -> list[Path]:
+    """Return the certificates that the ``crt-list`` file with `content` names."""
+    lines = (split_words(line) for line in content.decode("utf-8", "replace").split("\n"))
+    return [base / words[0] for words in lines if words and not words[0].startswith("@")]
+
+
+def companions(certificate: Path) -> list[Path]:
+    """Return the files that HAProxy may load for ``crt certificate``: the file, its key, and a bundle."""
+    files = [f"{certificate}{suffix}" for suffix in _BUNDLE_SUFFIXES]
+    keys = [f"{file}.key" for file in (*files, certificate.parent / certificate.stem)]
+    return [Path(name) for name in dict.fromkeys((*files, *keys))]
 
 
 class _Loaded(Struct, frozen=True):

@@ -122,7 +122,7 @@ async def test_a_balancer_does_not_follow_the_container_engine(site, caplog) -> 
 
 
 async def test_status_reports_a_balancer_that_restarts_frozen_with_other_servers(site, monkeypatch) -> None:
-    for name in ("daemon.control_plane.GRACE", "peers.drift_monitor.SPLAY"):
+    for name in ("daemon.daemon.GRACE", "peers.drift_monitor.SPLAY"):
         monkeypatch.setattr(f"lb.{name}", 0.0)
     # If lb-2 joins after both have sent their first digest, only a resend reveals the difference.
     for name in ("SEND_DELAY", "RECHECK_INTERVAL", "RESEND_INTERVAL"):

@@ -44,7 +44,7 @@ async def test_an_ejection_ends_with_its_setting_and_with_gossip_lb(site, caplog
         return is_ejected and await is_drained(scene, "bad")
 
     monkeypatch.setattr("lb.policy.traffic.ejection.BACKOFF", Backoff(HOUR, HOUR))
-    monkeypatch.setattr("lb.daemon.watchdog_process.WATCHDOG_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr("lb.daemon.traffic.WATCHDOG_TIMEOUT", TIMEOUT)
     ejecting = {"start_haproxy": False, "backend": {"web": {"eject": True}}}
     async with web_servers("good") as ports, site.running(site.content({})), trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, fail_request, 0, host=HOST))
@@ -134,7 +134,7 @@ async def test_the_drain_of_an_unverified_server_ends_with_gossip_lb_unless_it_h
     async def is_set_to_drain() -> bool:
         return (await scene.haproxy.runtime.table()).states[ServerName("web", "a")] is AdminState.DRAIN
 
-    monkeypatch.setattr("lb.daemon.watchdog_process.WATCHDOG_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr("lb.daemon.traffic.WATCHDOG_TIMEOUT", TIMEOUT)
     settings = {"start_haproxy": False, "wait_for_server": "1m", "health_check_interval": "100ms"}
     async with site.running(site.content({})):
         async with balancing(site, **settings) as scene:

@@ -6,8 +6,8 @@ import signal
 import pytest
 import trio
 
-from lb.daemon import watchdog_process
-from lb.daemon.watchdog_process import WatchdogProcess
+from lb.daemon import traffic
+from lb.daemon.traffic import WatchdogProcess
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import TIMEOUT
 
@@ -18,7 +18,7 @@ EJECTION = "3 web 1 a 10.0.0.1\n"
 
 @pytest.fixture
 def watchdog(site: HAProxySite, monkeypatch: pytest.MonkeyPatch) -> WatchdogProcess:
-    monkeypatch.setattr(watchdog_process, "WATCHDOG_TIMEOUT", TIMEOUT)
+    monkeypatch.setattr(traffic, "WATCHDOG_TIMEOUT", TIMEOUT)
     site.sockets.state_file.write_text(f"1\n{EJECTION}")
     return WatchdogProcess(site.haproxy)
 
@@ -53,7 +53,7 @@ async def test_a_hung_watchdog_is_replaced_and_does_not_block_gossip_lb(site, wa
     first.send_signal(signal.SIGSTOP)
     try:
         with monkeypatch.context() as patch:
-            patch.setattr(watchdog_process, "WATCHDOG_TIMEOUT", 0.01)
+            patch.setattr(traffic, "WATCHDOG_TIMEOUT", 0.01)
             await watchdog.send_heartbeat(["web/b"] * 200_000)  # more than the pipe holds
         await watchdog.send_heartbeat(["web/a"])
         await watchdog.stop()

@@ -13,15 +13,13 @@ import trio
 
 from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
-from lb.demo.cluster import LB, DemoCluster
+from lb.demo.cluster import LB, ChildProcesses, DemoCluster
 from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.demo.log_reader import LogReader
-from lb.demo.processes import ChildProcesses
-from lb.demo.runner import DemoRun, run_demo
+from lb.demo.runner import DemoRun, Screen, run_demo, summary
 from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
 from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
-from lb.demo.screen import Screen, summary
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import serve_until_signal
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
@@ -331,7 +329,7 @@ async def test_stop_sends_sigterm_and_stop_all_sends_sigkill(tmp_path: Path) -> 
 async def test_stop_returns_false_if_the_process_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lb.demo.processes.STOP_TIMEOUT", 0.05)
+    monkeypatch.setattr("lb.demo.cluster.STOP_TIMEOUT", 0.05)
     processes = ChildProcesses()
     script = f"trap '' TERM; touch {tmp_path / 'ready'}; while :; do sleep 1; done"
     await processes.start("stubborn", ["sh", "-c", script], tmp_path / "log")

@@ -11,8 +11,13 @@ import pytest
 import trio
 
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
-from lb.haproxy.api.observer import IDLE_INTERVAL, QUIET_TIME, WorkerObserver
-from lb.haproxy.api.poll_schedule import ACTIVE_INTERVAL_PER_SERVER, FULL_INTERVAL_PER_SERVER
+from lb.haproxy.api.observer import (
+    ACTIVE_INTERVAL_PER_SERVER,
+    FULL_INTERVAL_PER_SERVER,
+    IDLE_INTERVAL,
+    QUIET_TIME,
+    WorkerObserver,
+)
 from lb.policy.view import WorkerView
 
 pytestmark = pytest.mark.trio

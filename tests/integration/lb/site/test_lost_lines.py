@@ -2,8 +2,8 @@
 
 import pytest
 
+from lb.daemon.startup import lost_frontends
 from lb.site.load import prepare_site
-from lb.site.lost_lines import lost_frontends
 from tests.integration.lb.site.site_harness import ADMIN, NOTHING, OWN, SHOP, TEMPLATE, on_disk, rendered
 
 DENY = "http-request deny if { path -m beg /private }"

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from lb.haproxy.config.certificate_paths import companions, find_references, list_entries
 from lb.haproxy.config.includes import IncludedFile
+from lb.haproxy.sync.certificate_files import companions, find_references, list_entries
 
 
 @pytest.mark.parametrize(

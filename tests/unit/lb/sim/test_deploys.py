@@ -13,8 +13,14 @@ from lb.policy.reconciler import Reconciler
 from lb.queries import turn_report
 from lb.queries.hold_inquiry import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
-from lb.sim.deploy_invariants import FRESH_CHECK, MAX_UNAVAILABLE, NO_DEADLOCK, NO_REQUEST, NOT_WIDENED
-from lb.sim.recovery import RECOVERS
+from lb.sim.deploy_invariants import (
+    FRESH_CHECK,
+    MAX_UNAVAILABLE,
+    NO_DEADLOCK,
+    NO_REQUEST,
+    NOT_WIDENED,
+    RECOVERS,
+)
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
 

@@ -34,10 +34,10 @@ from lb.policy.view import (
 from lb.status.backends import KEPT_BECAUSE, SHARED_CAUSE, BackendJudge, headline, shares
 from lb.status.certificates import DAY, certificate_metrics, certificate_report
 from lb.status.metrics import MAX_SERVER_SERIES, backend_metrics, server_metrics
-from lb.status.outages import OutageKind, Outages
 from lb.status.releases import BackendReleases
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
 from lb.status.server_rows import drain_text
+from lb.status.timeline import OutageKind, Outages
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 DOWN = ServerView(Traffic.DOWN, check=Check(CheckState.REFUSED, "Connection refused"))
