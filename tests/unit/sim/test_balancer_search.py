@@ -84,6 +84,15 @@ def test_replacement_of_a_killed_balancer_is_found_before_the_failure_is_confirm
         until(cluster, lambda: knows_servers(cluster, members), within=0.6)  # noqa: B023
 
 
+def test_search_goes_on_after_the_failure_of_a_killed_balancer_is_confirmed():
+    cluster, _ = site(3)
+    cluster.crash(cluster.hosts["lb"])
+    until(cluster, lambda: statuses(cluster, "web-0")["lb"] is MemberStatus.FAILED, within=30.0)
+    advance(cluster, 30.0)
+    replace_balancer(cluster)
+    until(cluster, lambda: knows_servers(cluster, 3), within=1.0)
+
+
 def test_connections_that_hang_do_not_delay_the_search_and_are_limited():
     cluster, attempts = site(1)
     leave(cluster)
