@@ -130,7 +130,6 @@ def test_websocket_waits_beyond_the_timeouts_of_client_and_server(generated):
     generated.expect_waiting(1)
     time.sleep(1.2)
     generated.expect_waiting(1)
-    # A slow machine must not reach these short timeouts later, so only the wait is tested with them.
 
 
 def test_websocket_works_after_a_wait(generated):
@@ -211,9 +210,12 @@ def test_first_server_to_return_does_not_get_all_requests_at_once(generated):
     for _ in range(100):
         generated.connect().sendall(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
     generated.expect_waiting(100)
+    generated.ask("disable health web/a")
     generated.applications["a"].start()
-    # A slow machine can only lengthen this time, which would be 0.1 s without turns.
-    assert eventually(lambda: len(generated.applications["a"].paths) == 100) > 2
+    began = time.monotonic()
+    generated.ask("set server web/a health up")
+    eventually(lambda: len(generated.applications["a"].paths) == 100)
+    assert time.monotonic() - began > 2  # 0.1 s without turns; a slow machine can only lengthen this time
 
 
 def test_requests_wait_in_the_queue_of_a_busy_server(generated):
