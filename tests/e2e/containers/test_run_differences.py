@@ -1,4 +1,4 @@
-"""The same container with and without the agent: the table in docs/howto/containers-own-image.md."""
+"""The same container with and without the agent: as described in docs/howto/containers-own-image.md."""
 
 import pty
 import subprocess
