@@ -16,7 +16,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 45 # the preStop hook, the agent's leave, and the stop timeout
+      terminationGracePeriodSeconds: 30
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: haproxy
@@ -27,8 +27,6 @@ spec:
             - {name: GOSSIP_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: GOSSIP_LB_WAIT_FOR_SERVER, value: 30s} # requests wait while no web pod is ready
             - {name: GOSSIP_ENCRYPT_FILE, value: /etc/gossip/key}
-            - {name: GOSSIP_LB_HEALTH_CHECK, value: /healthz} # HAProxy does not see a pod's readiness
-            - {name: GOSSIP_LB_STOP_TIMEOUT, value: 25s} # for the requests in flight
           ports:
             - {name: http, containerPort: 8080}
             - {name: gossip-tcp, containerPort: 7946, protocol: TCP}

@@ -32,7 +32,6 @@ spec:
             - {name: GOSSIP_RETRY_JOIN, value: gossip}
             - {name: GOSSIP_RETRY_INTERVAL, value: 1s}
             - {name: GOSSIP_ENCRYPT_FILE, value: /etc/gossip/key}
-            - {name: GOSSIP_RPC_ADDR, value: "unix:/run/gossip/rpc.sock"} # for commands in `kubectl exec`
           ports:
             - {name: gossip-tcp, containerPort: 7946, protocol: TCP}
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
@@ -59,13 +58,12 @@ spec:
           command: [python3, /srv/app/app.py]
           ports:
             - {name: http, containerPort: 8000}
-          # Passes once the pod is in rotation, and has not failed more requests than the other pods during the
-          # soak. From then on, it does not depend on the load balancers.
+          # Passes once the pod is in rotation. From then on, it does not depend on the load balancers.
           readinessProbe:
             exec:
-              command: [/opt/gossip/bin/gossip, ready, --remember, --check=/healthz, "--rpc-addr=unix:/run/gossip/rpc.sock", --wait=20s, --soak=10s]
+              command: [/opt/gossip/bin/gossip, ready, --remember, --check=/healthz, "--rpc-addr=unix:/run/gossip/rpc.sock"]
             periodSeconds: 10
-            timeoutSeconds: 120 # more than --wait, --soak and the 60 s by which a soak may be extended
+            timeoutSeconds: 20
           lifecycle:
             preStop:
               # The agent leaves first, and the load balancers drain the pod. Only then does the web server

@@ -27,8 +27,13 @@ variable "port" {
 }
 
 variable "health_check" {
-  description = "A path for which a healthy application returns 200."
-  default     = "/healthz"
+  description = "A path for which a healthy application returns 200. Without a path, the load balancers check only the port."
+  default     = ""
+}
+
+variable "soak" {
+  description = "Adds the task `soak`, which stops a release that fails more requests than the other allocations."
+  default     = false
 }
 
 variable "healthy_deadline" {
@@ -58,8 +63,16 @@ variable "key" {
 locals {
   key = var.key != "" ? var.key : "{{ with nomadVar \"nomad/jobs/site\" }}{{ .key }}{{ end }}"
 
-  # A dynamic block over this list exists only with HTTPS.
-  https = var.acme_email != "" ? ["https"] : []
+  # A dynamic block over one of these lists exists only if the feature is on.
+  https        = var.acme_email != "" ? ["https"] : []
+  health_check = var.health_check != "" ? ["health"] : []
+  soak         = var.soak ? ["soak"] : []
+
+  optional_settings = {
+    GOSSIP_LB_HEALTH_CHECK = var.health_check
+    GOSSIP_LB_ROUTES       = var.routes
+    GOSSIP_LB_ACME_EMAIL   = var.acme_email
+  }
 
   # Nomad chooses the members' ports, so a DNS name is not enough to find the seeds. An allocation's service
   # is registered before its tasks start. The list is therefore never empty, and each new member finds the
@@ -77,7 +90,7 @@ job "site" {
     canary            = 0
     auto_revert       = true
     healthy_deadline  = var.healthy_deadline
-    progress_deadline = "0s" # revert as soon as one allocation is unhealthy
+    progress_deadline = var.soak ? "0s" : "10m" # 0s reverts as soon as one allocation is unhealthy
   }
 
   group "web" {
@@ -87,7 +100,12 @@ job "site" {
       mode = "bridge"
       port "http" { to = var.port }
       port "gossip" { to = 7946 }
-      port "soaked" {}
+
+      dynamic "port" {
+        for_each = local.soak
+        labels   = ["soaked"]
+        content {}
+      }
     }
 
     service {
@@ -102,20 +120,26 @@ job "site" {
       port     = "http"
       provider = "nomad"
 
-      check {
-        name     = "health"
-        type     = "http"
-        path     = var.health_check
-        interval = "2s"
-        timeout  = "2s"
+      dynamic "check" {
+        for_each = local.health_check
+        content {
+          name     = "health"
+          type     = "http"
+          path     = var.health_check
+          interval = "2s"
+          timeout  = "2s"
+        }
       }
 
-      check {
-        name     = "soak"
-        type     = "tcp"
-        port     = "soaked"
-        interval = "2s"
-        timeout  = "2s"
+      dynamic "check" {
+        for_each = local.soak
+        content {
+          name     = "soak"
+          type     = "tcp"
+          port     = "soaked"
+          interval = "2s"
+          timeout  = "2s"
+        }
       }
     }
 
@@ -165,26 +189,29 @@ job "site" {
     }
 
     # Nomad's checks cannot run a command. So this task opens the port "soaked" once `gossip ready` has passed.
-    task "soak" {
-      driver      = "docker"
-      kill_signal = "SIGKILL"
+    dynamic "task" {
+      for_each = local.soak
+      labels   = ["soak"]
+      content {
+        driver      = "docker"
+        kill_signal = "SIGKILL"
 
-      lifecycle {
-        hook    = "poststart"
-        sidecar = true
-      }
+        lifecycle {
+          hook    = "poststart"
+          sidecar = true
+        }
 
-      config {
-        image           = var.haproxy_image
-        entrypoint      = ["python3", "/local/soak.py"]
-        readonly_rootfs = true
-        cap_drop        = ["all"]
-        healthchecks { disable = true }
-      }
+        config {
+          image           = var.haproxy_image
+          entrypoint      = ["python3", "/local/soak.py"]
+          readonly_rootfs = true
+          cap_drop        = ["all"]
+          healthchecks { disable = true }
+        }
 
-      template {
-        destination = "local/soak.py"
-        data        = <<EOT
+        template {
+          destination = "local/soak.py"
+          data        = <<EOT
 import os, socketserver, subprocess, threading, time
 
 def listen(variable):
@@ -198,11 +225,12 @@ while subprocess.call(["gossip", "ready", "--remember", "--wait=20s", "--soak=10
     time.sleep(5)
 listen("NOMAD_PORT_soaked")
 EOT
-      }
+        }
 
-      resources {
-        cpu    = 50
-        memory = 64
+        resources {
+          cpu    = 50
+          memory = 64
+        }
       }
     }
   }
@@ -285,17 +313,16 @@ EOT
         GOSSIP_ENCRYPT_FILE       = "/secrets/gossip.key"
         GOSSIP_LB_WAIT_FOR_SERVER = "30s"
         GOSSIP_LB_STOP_TIMEOUT    = "25s"
-        GOSSIP_LB_HEALTH_CHECK    = var.health_check
       }
 
       # In `env`, an empty value would erase the image's own.
-      template {
-        data        = <<EOT
-%{if var.routes != ""}GOSSIP_LB_ROUTES=${var.routes}%{endif}
-%{if var.acme_email != ""}GOSSIP_LB_ACME_EMAIL=${var.acme_email}%{endif}
-EOT
-        destination = "local/site.env"
-        env         = true
+      dynamic "template" {
+        for_each = { for name, value in local.optional_settings : name => value if value != "" }
+        content {
+          data        = "${template.key}=${template.value}"
+          destination = "local/${template.key}.env"
+          env         = true
+        }
       }
 
       template {

@@ -1,5 +1,6 @@
 """The manifests in deploy/ and the Compose files are valid for the published schemas and parsers."""
 
+import json
 import re
 import shutil
 import subprocess
@@ -14,6 +15,8 @@ import yaml
 
 from gossip.agent.config.sources import load_config
 from lb.settings.loader import load_lb_config
+from tests.e2e.containers.clusters.node import PATH
+from tests.e2e.https.manual import blocks
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.system
@@ -24,6 +27,9 @@ KUBERNETES = sorted(set((DEPLOY / "kubernetes").glob("*.yaml")) - {KUSTOMIZATION
 OLDEST_KUBERNETES = "1.29"  # the first version whose sidecars need no feature gate
 FROM_ELSEWHERE = {"GOSSIP_ENCRYPT_FILE"}  # files that exist in a container only
 NEEDS_KUBECTL = pytest.mark.skipif(not shutil.which("kubectl"), reason="needs the program kubectl")
+NOMAD = shutil.which("nomad", path=PATH)
+NEEDS_NOMAD = pytest.mark.skipif(not NOMAD, reason="needs the program nomad: see deploy/README.md")
+NOMAD_JOB = DEPLOY / "nomad" / "site.nomad.hcl"
 RELEASED_KUSTOMIZATION = """\
 resources: [gossip]
 images:
@@ -113,15 +119,65 @@ def test_https_overlay_is_valid_and_keeps_the_patches_of_the_deployment(tmp_path
     assert [each["port"] for each in rule["ports"]] == [8080, 8443]
 
 
-def test_load_balancers_check_the_page_that_the_readiness_probe_checks():
-    (web,) = [pod["spec"]["containers"][0] for pod in pods() if "initContainers" in pod["spec"]]
-    page = environments()["kubernetes haproxy"]["GOSSIP_LB_HEALTH_CHECK"]
-    assert f"--check={page}" in web["readinessProbe"]["exec"]["command"]
+def containers(specs: list[dict]) -> dict[str, dict]:
+    """Return the containers of the pods with `specs`, by name."""
+    return {
+        each["name"]: each for spec in specs for each in spec["containers"] + spec.get("initContainers", [])
+    }
+
+
+def test_pods_get_no_check_and_no_variable_that_a_release_lacked():
+    """A user's application may have no /healthz, and a patch may name a variable that it has appended."""
+    found = containers([pod["spec"] for pod in pods()])
+    assert (len(found["agent"]["env"]), len(found["haproxy"]["env"])) == (6, 4)
+    assert not [word for word in found["web"]["readinessProbe"]["exec"]["command"] if "--soak" in word]
+
+
+@NEEDS_KUBECTL
+def test_kubernetes_page_turns_on_the_soak_and_the_http_check_of_the_readiness_probe(tmp_path):
+    made = kustomized(tmp_path, blocks("howto/kubernetes.md", "Start the site")[0])
+    for document in made.values():
+        kubernetes_validate.validate(document, OLDEST_KUBERNETES, strict=True)
+    found = containers([made["Deployment", name]["spec"]["template"]["spec"] for name in ("web", "haproxy")])
+    variables = {item["name"]: item.get("value") for item in found["haproxy"]["env"]}
+    config = load_lb_config({}, None, {name: variables[name] for name in variables if "_LB_" in name})
+    probe = found["web"]["readinessProbe"]["exec"]["command"]
+    assert {f"--check={config.health_check}", "--soak=10s"} <= set(probe)
+
+
+def nomad_groups(folder: Path, variables: str) -> list[dict]:
+    """Return the job's groups as Nomad parses them. That needs no server."""
+    (folder / "site.vars").write_text(variables)
+    command = [NOMAD, "job", "run", "-output", f"-var-file={folder}/site.vars", NOMAD_JOB]
+    environ = {"CHECKPOINT_DISABLE": "1", "NOMAD_ADDR": f"unix://{folder}/no-server"}
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=60)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)["Job"]["TaskGroups"]
+
+
+def nomad_checks(group: dict) -> list[str]:
+    return [check["Name"] for service in group["Services"] for check in service["Checks"] or ()]
+
+
+@NEEDS_NOMAD
+def test_nomad_job_with_only_a_key_has_one_task_and_no_http_check(tmp_path):
+    web, haproxy = nomad_groups(tmp_path, 'key = "secret"')
+    assert [task["Name"] for task in web["Tasks"]] == ["web"]
+    assert nomad_checks(web) == []
+    assert "GOSSIP_LB_HEALTH_CHECK" not in json.dumps(haproxy)
+
+
+@NEEDS_NOMAD
+def test_nomad_page_turns_on_the_soak_and_the_http_check(tmp_path):
+    web, haproxy = nomad_groups(tmp_path, blocks("howto/nomad.md", "Start the site")[0])
+    assert [task["Name"] for task in web["Tasks"]] == ["web", "soak"]
+    assert nomad_checks(web) == ["health", "soak"]
+    assert "GOSSIP_LB_HEALTH_CHECK=/healthz" in json.dumps(haproxy)
 
 
 @cache
 def nomad() -> dict:
-    with (DEPLOY / "nomad" / "site.nomad.hcl").open() as file:
+    with NOMAD_JOB.open() as file:
         return hcl2.load(file)
 
 
@@ -194,10 +250,11 @@ def test_members_in_nomad_get_each_other_as_seeds_with_their_ports():
     config = load_config({}, [], {variable: seeds, "GOSSIP_NODE_NAME": "n"})
     assert tuple(config.retry_join) == addresses
     for group in nomad()["job"][0]['"site"']["group"]:
-        ((name, body),) = group.items()
+        ((_, body),) = group.items()
         assert body["service"][0]["provider"] == '"nomad"'
-        templates = body["task"][0][name]["template"]
-        assert "${local.seeds}" in [one["data"] for one in templates if one.get("env")]
+        # With a second task, `nomad alloc exec` and `nomad alloc logs` need a task's name.
+        (task,) = (next(iter(one.values())) for one in body["task"])
+        assert [one["data"] for one in task["template"] if one.get("env")] == ["${local.seeds}"]
 
 
 @pytest.mark.parametrize("unit", sorted((DEPLOY / "systemd").glob("*.service")), ids=lambda unit: unit.name)
