@@ -1,4 +1,4 @@
-"""The paths of CONTRIBUTING.md: short, through functions that exist, and into no file twice."""
+"""The paths of docs/design/architecture.md: short, through functions that exist, and into no file twice."""
 
 import ast
 import re
@@ -18,7 +18,7 @@ def read_paths(text: str) -> dict[str, list[str]]:
     return {title: hops.split() for title, hops in found}
 
 
-PATHS = read_paths((ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8"))
+PATHS = read_paths((ROOT / "docs/design/architecture.md").read_text(encoding="utf-8"))
 
 
 def defines(source: str, qualified: str) -> bool:
@@ -41,9 +41,8 @@ def test_the_paths_are_found():
     assert set(PATHS) == {
         "A changed setting reaches haproxy.cfg",
         "The operator edits haproxy.cfg",
-        "A suspicion rule",
-        "Wire of a ping",
-        "An alive changes state",
+        "A member joins",
+        "A member is suspected",
         "A graceful leave",
         "A crash reaches the policy",
         "A failure reaches haproxy.cfg",
