@@ -1,4 +1,4 @@
-# Each recipe line is something that a person could type. `make demo` and `make test` set up what they need.
+# Each recipe line is a command that you could type. `make demo` and `make test` set up what they need.
 # The distribution's Python, if it is new enough: one built without profile-guided optimisation takes a third longer.
 PYTHON ?= $(shell /usr/bin/python3 -c 'import tomllib' 2>/dev/null && echo /usr/bin/python3 || echo python3)
 VENV := .venv
