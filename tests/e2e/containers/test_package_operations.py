@@ -247,6 +247,6 @@ def test_documented_drop_in_and_token_work(site: Site) -> None:
     web.sh(documented("howto/install.md", "Let the agent read the Docker socket"))
     groups = web.sh(f"grep ^Groups /proc/{web.pid('gossip-agent')}/status").split()
     assert web.sh("getent group docker").split(":")[2] in groups
-    with_token = f"{documented('design/security.md', 'Local users')}{AS_WWW_DATA} gossip keys --list"
+    with_token = f"{documented('security.md', 'Restrict local users')}{AS_WWW_DATA} gossip keys --list"
     assert web.sh(f"cat {KEY_FILE}") in web.sh(with_token)
     assert "Authentication required" in web.attempt(f"{AS_WWW_DATA} gossip members")[1]

@@ -1,4 +1,4 @@
-"""Regression tests for memberlist's 2026 security advisories (docs/design/security.md).
+"""Regression tests for memberlist's 2026 security advisories (docs/security.md).
 
 A malicious message must change nothing except the counter of rejected messages. To check this, the node is
 serialized before and after, as for a recording. That covers all tables, queues, clocks and timers, and the
@@ -310,9 +310,9 @@ PROOFS = tomllib.loads((ROOT / "tests/unit/properties/security.toml").read_text(
 
 
 def test_every_row_of_the_security_document_has_a_test_that_exists():
-    document = (ROOT / "docs/design/security.md").read_text().partition("## The memberlist advisories")[2]
+    document = (ROOT / "docs/security.md").read_text().partition("## Check a known attack")[2]
     subjects = re.findall(r"^\| ([^|]+) \|", document, re.MULTILINE)
-    assert [each for each in subjects if each not in ("advisory", "attack")] == list(PROOFS)
+    assert [each for each in subjects if each != "Attack"] == list(PROOFS)
 
 
 @pytest.mark.parametrize("proof", sorted({each for proofs in PROOFS.values() for each in proofs}))
