@@ -1,4 +1,7 @@
-"""`docs/serf-compatibility.md` names everything that Serf has, and a test proves each row."""
+"""Everything that Serf has is different, absent or the same, and a test proves what is not absent.
+
+`docs/serf-compatibility.md` lists what is different or absent. `serf_compatibility.toml` lists the rest.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ OUR_COMMANDS = {Command.EXPLAIN, Command.DOCTOR, Command.OVERVIEW, Command.RELOA
 
 
 class Row(NamedTuple):
-    """What one of the tables says of one subject."""
+    """What the page or the list of proofs says of one subject."""
 
     subject: str
     verdict: str
@@ -40,14 +43,14 @@ def subjects_of(cell: str) -> list[str]:
 
 @cache
 def rows() -> tuple[Row, ...]:
-    found = []
+    found = [Row(name, "same", "", cell) for cell in PROOFS["same"] for name in subjects_of(cell)]
     verdict = ""
     for line in (ROOT / "docs" / "serf-compatibility.md").read_text().splitlines():
         if line.startswith("## "):
-            verdict = {"Different": "different", "Absent": "absent", "The same": "same"}[line[3:]]
-        if not line.startswith(("| ", "- ")) or line.startswith("| Serf "):
+            verdict = {"Different": "different", "Absent": "absent"}[line[3:]]
+        if not line.startswith("| ") or line.startswith("| Serf "):
             continue
-        cell, _, reason = (part.strip() for part in line.strip("|- ").partition(" | "))
+        cell, _, reason = (part.strip() for part in line.strip("| ").partition(" | "))
         found += [Row(name, verdict, reason, cell) for name in subjects_of(cell)]
     return tuple(found)
 
@@ -63,14 +66,14 @@ def test_no_subject_has_two_rows():
 @pytest.mark.parametrize("row", rows(), ids=lambda row: row.subject)
 def test_each_row_has_a_verdict_a_reason_and_a_test_that_exists(row):
     assert bool(row.reason) == (row.verdict != "same")
-    assert (row.cell in PROOFS) == (row.verdict != "absent")
-    if test := PROOFS.get(row.cell):
+    if row.verdict != "absent":
+        test = PROOFS[row.verdict][row.cell]
         path, name = test.split("::")
         assert re.search(rf"^(async )?def {name}\(", (ROOT / path).read_text(), re.MULTILINE), test
 
 
 def test_no_test_proves_a_row_that_is_gone():
-    assert PROOFS.keys() <= {row.cell for row in rows()}
+    assert PROOFS["different"].keys() <= {row.cell for row in rows() if row.verdict == "different"}
 
 
 @pytest.mark.parametrize("command", sorted(set(Command) - OUR_COMMANDS))
