@@ -5,7 +5,7 @@ and validates the values.
 """
 
 import re
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from os import PathLike, fspath
 from pathlib import Path
 from typing import NamedTuple
@@ -92,19 +92,20 @@ def environment_source(
     environ: Mapping[str, str],
     prefix: str,
     other_prefixes: tuple[str, ...] = (),
-    more: Iterable[Declared] = (),
+    later: Collection[Declared] = (),
 ) -> Source:
     """Return the source for variables: `prefix` and a key of the setting in upper case.
 
-    `more` are settings that have a variable, but are not fields of `kind`.
+    `later` are the settings that were added after 0.5.0, which need not be fields of `kind`. A typo of their
+    variables is not an error, because an earlier release has started with that variable.
 
     Raises:
         ConfigError: an unknown variable looks like a typo of a known variable, or two variables of one
-            setting have different values. `foreign_variables` returns the other unknown variables.
+            setting have different values. `foreign_variables` returns all unknown variables.
     """
-    variables = _variables(kind, prefix, more)
-    for name in _unknown_variables(environ, variables, prefix, other_prefixes):
-        if intended := _intended_variable(name, variables, prefix):
+    variables = _variables(kind, prefix, later)
+    for name, intended in foreign_variables(kind, environ, prefix, other_prefixes, later).items():
+        if intended and variables[intended] not in later:
             raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
     given = {name: value for spelling, value in environ.items() if (name := bare(spelling)) in variables}
     for variable, value in given.items():
@@ -146,15 +147,20 @@ def foreign_variables(
     environ: Mapping[str, str],
     prefix: str,
     other_prefixes: tuple[str, ...] = (),
-    more: Iterable[Declared] = (),
-) -> list[str]:
-    """Return the variables that have `prefix` but set nothing; they probably belong to another program."""
-    return _unknown_variables(environ, _variables(kind, prefix, more), prefix, other_prefixes)
+    later: Collection[Declared] = (),
+) -> dict[str, str]:
+    """Return the variables that have `prefix` but set nothing, each with the variable that it misspells.
+
+    A variable that misspells none has "". It probably belongs to another program.
+    """
+    variables = _variables(kind, prefix, later)
+    unknown = _unknown_variables(environ, variables, prefix, other_prefixes)
+    return {name: _intended_variable(name, variables, prefix) for name in unknown}
 
 
-def _variables(kind: type[Struct], prefix: str, more: Iterable[Declared]) -> dict[str, Declared]:
+def _variables(kind: type[Struct], prefix: str, later: Iterable[Declared]) -> dict[str, Declared]:
     """Return each variable with its setting."""
-    items = (*more, *settings_of(kind).values())
+    items = (*later, *settings_of(kind).values())
     return {variable: item for item in items for variable in item.variables(prefix)}
 
 

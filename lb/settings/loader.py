@@ -7,6 +7,7 @@ overrides an earlier one. Everything in the settings file outside ``[lb]`` confi
 
 import os
 from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import starmap
 from pathlib import Path
 from typing import NamedTuple
 
@@ -43,9 +44,7 @@ from lb.settings.config import TEMPLATE_SETTINGS, LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
 from lb.settings.stop_timeout import IMAGE_STOP_TIMEOUT
 from lb.settings.table_variables import (
-    TableKey,
-    check_backend_names,
-    file_only_warnings,
+    ignored_variables,
     is_backend_variable,
     table_keys,
     with_table_variables,
@@ -58,6 +57,8 @@ RENDER_ONLY = (
     *("admin_socket", "state_file", "directory", "routes", "backend", "https"),
     *(key for key in TEMPLATE_SETTINGS if key != "health_check"),
 )
+_LATER_SETTINGS = ("acme_eab_kid", "acme_eab_key_file", "acme_eab_key")
+"""The settings of ``[lb]`` that 0.5.0 lacked. List each new one, so that its typos get only a warning."""
 _OBSOLETE = {
     "arrive_calm": "arrive_quiet sets the time between server changes",
     "join_wait": "after a restart, a server stays until HAProxy reports it DOWN",
@@ -191,10 +192,8 @@ def conflict_warnings(
         ConfigError: as for `load_lb_config`.
     """
     environ = os.environ if environ is None else environ
-    sources, keys = _read_sources(overrides, config_file, environ)
+    sources, warnings = _read_sources(overrides, config_file, environ)
     config, origins = merge(LbConfig, sources)
-    unknown = foreign_variables(LbConfig, environ, ENVIRONMENT_PREFIX, more=[key.item for key in keys])
-    warnings = [*map(FOREIGN_VARIABLE.format, unknown), *file_only_warnings(environ, keys)]
     warnings += replacement_warnings(LbConfig, sources)
     if config.listen and config.haproxy.is_set("frontends"):
         path = find_settings_file(config_file, environ)
@@ -250,8 +249,8 @@ def _unused_backend_settings(config: LbConfig) -> Iterator[tuple[str, str]]:
 
 def _read_sources(
     overrides: Mapping[str, object], config_file: Path | None, environ: Mapping[str, str]
-) -> tuple[list[Source], list[TableKey]]:
-    """Return the sources, lowest priority first, and the keys of this site's tables."""
+) -> tuple[list[Source], list[str]]:
+    """Return the sources, lowest priority first, and a warning for each variable that sets nothing."""
     path = find_settings_file(config_file, environ)
     image = Source(
         {"stop_timeout": IMAGE_STOP_TIMEOUT} if IS_IN_IMAGE else {}, lambda _: "the image's default"
@@ -260,11 +259,20 @@ def _read_sources(
     file = Source({}, str) if path is None else _read_file(path)[1]
     flags = flag_source(LbConfig, overrides)
     backends = _backend_names(file, environ, flags)
-    check_backend_names(environ, backends)
+    ignored = ignored_variables(environ, backends)
+    usable = {name: value for name, value in environ.items() if name not in ignored}
     keys = table_keys(backends)
-    environment = environment_source(LbConfig, environ, ENVIRONMENT_PREFIX, more=[key.item for key in keys])
+    later = [*(key.item for key in keys), *(settings_of(LbConfig)[name] for name in _LATER_SETTINGS)]
+    environment = environment_source(LbConfig, usable, ENVIRONMENT_PREFIX, later=later)
     file = with_table_variables(file, environment, keys)
-    return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], keys
+    unknown = foreign_variables(LbConfig, usable, ENVIRONMENT_PREFIX, later=later)
+    warnings = [*starmap(_unknown_variable_warning, unknown.items()), *ignored.values()]
+    return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], warnings
+
+
+def _unknown_variable_warning(name: str, intended: str) -> str:
+    suggestion = f": did you mean {intended}?" if intended else ""
+    return FOREIGN_VARIABLE.format(name) + suggestion
 
 
 def _backend_names(file: Source, environ: Mapping[str, str], flags: Source) -> tuple[str, ...]:

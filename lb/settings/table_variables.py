@@ -85,33 +85,34 @@ def is_backend_variable(name: str) -> bool:
     return bare(name).startswith(_BACKEND_PREFIX) and bare(name).endswith(endings)
 
 
-def check_backend_names(environ: Mapping[str, str], backends: Collection[str]) -> None:
-    """Check that each variable for a key of ``[lb.backend.NAME]`` names exactly one of `backends`.
+def ignored_variables(environ: Mapping[str, str], backends: Collection[str]) -> dict[str, str]:
+    """Return a warning for each variable that is meant for a table but cannot set its key, by variable.
 
-    Raises:
-        ConfigError: a variable names no backend, or two backends whose names are too similar.
+    These mistakes are not errors, because 0.5.0 has started with such variables.
     """
     keys = table_keys(backends)
-    for variable in map(bare, filter(is_backend_variable, environ)):
-        named = [key.path[1] for key in keys if key.variable == _as_variable(variable)]
-        if not named:
-            raise ConfigError(
-                f"environment variable {variable} names no backend: use one of {', '.join(backends)} "
-                f"as NAME in {_BACKEND_PREFIX}NAME_KEY, or add the backend to the routes or to backends"
-            )
-        if len(named) > 1:
-            raise ConfigError(
-                f"environment variable {variable} fits the backends {' and '.join(named)}: rename one of "
-                "them, or use [lb.backend.NAME] in the settings file"
-            )
+    reasons = {name: _why_ignored(bare(name), keys, backends) for name in environ}
+    return {name: f"environment variable {bare(name)} {reason}" for name, reason in reasons.items() if reason}
 
 
-def file_only_warnings(environ: Mapping[str, str], keys: Iterable[TableKey]) -> Iterator[str]:
-    """Yield a warning for each variable that is meant for one of the `FILE_ONLY` keys."""
-    for key in keys:
-        if key.is_file_only and key.variable in environ:
-            *table, name = key.path
-            yield f"environment variable {key.variable} sets nothing: set {name} in [lb.{'.'.join(table)}]"
+def _why_ignored(variable: str, keys: Iterable[TableKey], backends: Collection[str]) -> str | None:
+    if not variable.startswith(ENVIRONMENT_PREFIX):
+        return None
+    named = [key for key in keys if key.variable == _as_variable(variable)]
+    if len(named) > 1:
+        return (
+            f"sets nothing, because it fits the backends {' and '.join(key.path[1] for key in named)}: "
+            "rename one of them, or use [lb.backend.NAME] in the settings file"
+        )
+    if named and named[0].is_file_only:
+        *table, name = named[0].path
+        return f"sets nothing: set {name} in [lb.{'.'.join(table)}]"
+    if not named and is_backend_variable(variable):
+        return (
+            f"sets nothing, because it names no backend: use one of {', '.join(backends)} "
+            f"as NAME in {_BACKEND_PREFIX}NAME_KEY, or add the backend to the routes or to backends"
+        )
+    return None
 
 
 def with_table_variables(file: Source, environment: Source, keys: Iterable[TableKey]) -> Source:

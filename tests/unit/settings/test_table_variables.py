@@ -110,11 +110,7 @@ def test_variable_can_name_a_tcp_service_of_the_file(toml):
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"STICKY_COOKY": "SRV"}, "did you mean GOSSIP_LB_STICKY_COOKIE?"),
-        ({"BACKEND_web_BALANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
-        ({"BACKEND_WEB_BALLANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
-        ({"BACKEND_API_BALANCE": "first"}, "GOSSIP_LB_BACKEND_API_BALANCE names no backend: use one of web"),
-        ({"BACKENDS": "a-b,a.b", "BACKEND_A_B_EJECT": "yes"}, "fits the backends a-b and a.b"),
+        ({"LISTENN": ":80"}, "did you mean GOSSIP_LB_LISTEN?"),
         ({"BALANCE": "fair"}, "environment variable GOSSIP_LB_BALANCE: balance 'fair': use one of"),
         ({"BACKEND_WEB_EJECT": "maybe"}, "GOSSIP_LB_BACKEND_WEB_EJECT: expected true or false, got 'maybe'"),
         ({"HTTPS_REDIRECT_PORT": "x"}, "GOSSIP_LB_HTTPS_REDIRECT_PORT: expected a whole number"),
@@ -128,6 +124,28 @@ def test_mistake_is_one_line_that_names_the_variable(values, message):
         load(**values)
     assert message in str(raised.value)
     assert "\n" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"STICKY_COOKY": "SRV"}, "did you mean GOSSIP_LB_STICKY_COOKIE?"),
+        ({"BACKEND_web_BALANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
+        ({"BACKEND_WEB_BALLANCE": "first"}, "did you mean GOSSIP_LB_BACKEND_WEB_BALANCE?"),
+        ({"BACKEND_API_BALANCE": "first"}, "names no backend: use one of web, a-b, a.b as NAME"),
+        ({"BACKEND_A_B_EJECT": "yes"}, "fits the backends a-b and a.b"),
+        ({"LOGS": "/var/log"}, "did you mean GOSSIP_LB_LOG?"),
+        ({"ACME_EAB_HMAC_KEY": "secret"}, "did you mean GOSSIP_LB_ACME_EAB_KEY?"),
+        ({"GLOBAL_LINES": "maxconn 5 # why"}, "set global_lines in [lb.haproxy]"),
+    ],
+)
+def test_variable_that_a_release_ignored_gets_only_a_warning(values, message):
+    site = variables(BACKENDS="web,a-b,a.b")
+    environ = site | variables(**values)
+    assert load_lb_config({}, None, environ) == load_lb_config({}, None, site)
+    assert load_haproxy_access({}, None, environ) == load_haproxy_access({}, None, site)
+    (warning,) = conflict_warnings({}, None, environ)
+    assert message in warning
 
 
 def test_similar_backend_names_need_no_variables():
