@@ -26,8 +26,10 @@ from josepy.jwk import JWK
 from gossip.errors import ConfigError
 from lb.certificates.automatic.account import read_eab_key
 from lb.certificates.automatic.messages import (
+    MAX_MESSAGE_BYTES,
     AccountEnded,
     CertificateIssued,
+    CertificateTooLong,
     ChallengeReceived,
     Failed,
     OrderCreated,
@@ -225,10 +227,17 @@ class Session:
         if self._request.order is not None:
             Account(self._parent, self._client, self._network).log_in()
             chain = self._obtain(self._request.order)
-            self._parent.report(CertificateIssued(chain))
+            self._report_certificate(chain)
         suggested, check_at = self._client.renewal_time(chain.encode())
         renew_at = None if suggested is None else suggested.timestamp()
         self._parent.report(RenewalChecked(renew_at, check_at.timestamp() - time.time()))
+
+    def _report_certificate(self, chain: str) -> None:
+        issued = CertificateIssued(chain)
+        if len(msgspec.json.encode(issued)) >= MAX_MESSAGE_BYTES:
+            self._parent.report(CertificateTooLong())
+            raise AttemptError("client", f"the authority's response is longer than {MAX_MESSAGE_BYTES} bytes")
+        self._parent.report(issued)
 
     def _obtain(self, stored: Order) -> str:
         """Return the certificate chain of the stored order, or else of a new order."""

@@ -11,11 +11,10 @@ import trio
 
 from gossip.errors import GossipError, os_reason
 from gossip.system.original_environment import without_secrets
-from lb.certificates.automatic.messages import Request, Step
+from lb.certificates.automatic.messages import MAX_MESSAGE_BYTES, Request, Step
 
 CLIENT_TIMEOUT = 300.0
 """Seconds after which a client is killed. An authority can defeat shorter timeouts by responding slowly."""
-MAX_MESSAGE_BYTES = 64 * 1024
 _CLIENT_MODULE = f"{__package__}.client"
 
 

@@ -9,6 +9,9 @@ from msgspec import Struct
 from lb.certificates.automatic.scheduler import Failure, Order
 from lb.certificates.automatic.settings import AcmeSettings
 
+MAX_MESSAGE_BYTES = 64 * 1024
+"""The longest line that gossip-lb reads from a client, with its line end."""
+
 
 class Request(Struct, frozen=True):
     """Complete `order`, which replaces `chain`. Without an order, request renewal information for `chain`."""
@@ -47,6 +50,10 @@ class CertificateIssued(Struct, frozen=True, tag=True):
     chain: str
 
 
+class CertificateTooLong(Struct, frozen=True, tag=True):
+    """The order is complete, but its chain does not fit into a message. Resuming the order cannot help."""
+
+
 class RenewalChecked(Struct, frozen=True, tag=True):
     """The renewal time that the authority suggests, if any, and the seconds until the next check."""
 
@@ -67,6 +74,7 @@ Step = (
     | ChallengeReceived
     | ValidationPassed
     | CertificateIssued
+    | CertificateTooLong
     | RenewalChecked
     | Failed
 )

@@ -211,6 +211,8 @@ class Orders:
                 await self._store(host, scheduler.validation_passed(record, now))
             case messages.CertificateIssued(chain):
                 await self._accept(host, chain)
+            case messages.CertificateTooLong():
+                await self._store(host, scheduler.certificate_rejected(record, now))
             case messages.RenewalChecked(suggested, retry_after):
                 await self._store(host, scheduler.renewal_checked(record, suggested, retry_after, now))
             case messages.Failed():

@@ -244,6 +244,19 @@ async def test_order_that_another_client_has_finalized_is_replaced(site, authori
     assert len(authority.orders) == 2
 
 
+async def test_order_whose_chain_is_too_long_is_replaced(site, authority) -> None:
+    def lengthen_chain(_resource: str) -> None:
+        for order in authority.issued:
+            if len(order.chain) < 64 * 1024:
+                order.chain *= 100
+
+    authority.before = lengthen_chain
+    assert "longer than 65536 bytes" in await site.fail()
+    accept_everything(authority)
+    await site.obtain()
+    assert len(authority.orders) == 2
+
+
 @pytest.mark.parametrize(
     ("step", "resource"),
     [pytest.param("validation", "challenge", marks=pytest.mark.soak), ("finalization", "finalize")],
