@@ -29,7 +29,7 @@ class Words(Enum):
     """How the items of a list are separated in a single string."""
 
     COMMAS = "separated by commas"
-    LINES = "one a line"
+    LINES = "on separate lines"
     SHELL = "split like a shell command"
 
 

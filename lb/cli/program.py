@@ -212,7 +212,12 @@ def template() -> int:
 @cli.command(cls=SerfCommand)
 @click.option("--keep", is_flag=True, help="Leave everything running at the end, until Ctrl-C.")
 @click.option(
-    "--rate", default=200.0, show_default=True, type=FiniteRange(1.0, 5000.0), help="Requests per second."
+    "--rate",
+    default=200,
+    show_default=True,
+    type=FiniteRange(1, 5000),
+    metavar="N",
+    help="Requests per second.",
 )
 @click.option("--plain", is_flag=True, help="Print a timeline instead of the live screen.")
 def demo(keep: bool, rate: float, plain: bool) -> int:

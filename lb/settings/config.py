@@ -72,7 +72,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     listen: Annotated[
         tuple[str, ...],
         Setting(
-            "Address on which HAProxy accepts client requests. :PORT includes IPv6.",
+            "Address on which HAProxy accepts client requests. ':PORT' means IPv4 and IPv6.",
             "--listen",
             "HOST:PORT",
             default="*:80",
@@ -243,8 +243,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     max_old_workers: Annotated[
         int,
         Setting(
-            "Number of old HAProxy workers, still finishing requests after earlier reloads, at which the "
-            "next reload is delayed.",
+            "A reload is delayed while this many old HAProxy workers are still finishing requests.",
             at_least=1,
             is_live=True,
         ),
@@ -279,8 +278,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     settle_max: Annotated[
         Seconds,
         Setting(
-            "How long two load balancers may have different server lists before `gossip-lb status` "
-            "warns. 10s is added to this."
+            "If two load balancers have different server lists for this long plus 10s, the status warns."
         ),
     ] = Seconds(SETTLE.settle_max)
     join_wait: Annotated[
@@ -295,15 +293,14 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     min_backends: Annotated[
         int,
         Setting(
-            "Older name of `min_servers`, which applies if both are set.",
+            "Older name of `min_servers`. If both are set, `min_servers` wins.",
             at_least=1,
         ),
     ] = SETTLE.min_backends
     min_servers: Annotated[
         int | None,
         Setting(
-            "Minimum number of servers in each backend. A failure of their agents never removes these last "
-            "servers.",
+            "Number of servers that each backend keeps even if their agents have failed.",
             default="1",
             at_least=1,
         ),

@@ -1,7 +1,8 @@
 """Finds the problems of a `Site` that only HAProxy or this host can reveal. All functions block.
 
-``gossip-lb check`` prints all findings. `STOP_A_START` and `STOP_A_RELOAD` say which kinds stop gossip-lb. A
-start needs fewer checks, because HAProxy keeps its last good configuration if it rejects the new one.
+``gossip-lb check`` runs every kind of check. Only `STOP_A_START` stops a start, and only `STOP_A_RELOAD`
+rejects a reload. So ``gossip-lb check`` can fail although gossip-lb would start. A start needs fewer checks,
+because HAProxy keeps its last good configuration if it rejects the new one.
 """
 
 import os

@@ -55,14 +55,14 @@ def certificate_metrics(found: CertificateSet, report: CertificateReport) -> lis
         Family(
             "gossip_lb_certificate_expiry_timestamp_seconds",
             "gauge",
-            "When each certificate expires, in seconds since 1970.",
+            "When each certificate expires, by its first host name.",
             {_first_name(each.names): int(each.not_after) for each in last_first},
             "name",
         ),
         single(
             "gossip_lb_certificates_expiring",
             "gauge",
-            "Certificates that have expired, or are overdue for renewal.",
+            "Certificates with less than 14 days and less than a sixth of their lifetime left.",
             sum(each.severity is not Severity.OK for each in report.certificates),
         ),
         single(
@@ -74,14 +74,14 @@ def certificate_metrics(found: CertificateSet, report: CertificateReport) -> lis
         Family(
             "gossip_lb_certificate_retry_timestamp_seconds",
             "gauge",
-            "When a failed certificate order is tried again, in seconds since 1970.",
+            "When a failed order is retried.",
             retries,
             ("name", "reason"),
         ),
         single(
             "gossip_lb_hosts_without_certificate",
             "gauge",
-            "Hosts that have a route but no certificate.",
+            "Routed hosts without a certificate.",
             len(report.uncovered_hosts),
         ),
     ]

@@ -10,7 +10,7 @@ from itertools import islice
 
 from gossip.serving.exposition import Family, single
 from lb.policy.decision import PolicyPhase, Reason, Topic
-from lb.policy.error_rate import ErrorRates
+from lb.policy.error_rate import WINDOW, ErrorRates
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.view import Responses, Servers, ServerView, Traffic
 from lb.queries.backend_hosts import StoppedRelease
@@ -35,42 +35,38 @@ def backend_metrics(backends: Sequence[BackendHealth]) -> list[Family]:
 
     return [
         gauge(
-            "backend_healthy_servers", "Servers that are neither down nor drained.", lambda each: each.healthy
+            "backend_healthy_servers", "Servers that are neither DOWN nor drained.", lambda each: each.healthy
         ),
-        gauge("backend_down_servers", "Servers that HAProxy has marked DOWN.", lambda each: each.down),
-        gauge(
-            "backend_servers",
-            "All servers, including those that are down or drained.",
-            lambda each: each.servers,
-        ),
+        gauge("backend_down_servers", "Servers that are DOWN.", lambda each: each.down),
+        gauge("backend_servers", "All servers.", lambda each: each.servers),
         gauge("serving", "Servers that get new requests.", lambda each: each.serving),
         gauge(
             "backend_error_ratio",
-            "The share of 5xx among the responses that clients have received recently.",
+            f"Share of 5xx responses in the last {WINDOW:g}s, from 0 to 1.",
             lambda each: error_ratio(each.recent or Responses()),
         ),
         gauge(
             "backend_failing",
-            "1 while a clear share of the requests fails.",
+            "1 while the backend is failing.",
             lambda each: int(each.is_failing),
         ),
         gauge(
             "backend_failing_servers",
-            "Servers that fail a clear share of their requests.",
+            "Servers that are failing.",
             lambda each: len(each.failing),
         ),
         gauge(
             "backend_ejected_servers",
-            "Servers that are out of rotation because they fail more requests than the others.",
+            "Failing servers that are ejected.",
             lambda each: len(each.ejected),
         ),
         gauge(
-            "backend_overloaded", "1 while the servers lack capacity.", lambda each: int(each.is_overloaded)
+            "backend_overloaded", "1 while the backend is overloaded.", lambda each: int(each.is_overloaded)
         ),
         _kept_servers(backends),
         gauge(
             "backend_maintenance",
-            "1 while the backend is in maintenance.",
+            "1 while clients get the maintenance page.",
             lambda each: int(each.is_in_maintenance),
         ),
     ]
@@ -80,7 +76,7 @@ def _kept_servers(backends: Sequence[BackendHealth]) -> Family:
     counts = Counter[tuple[str, ...]](
         (each.name, reason.value) for each in backends for reason in each.kept.values()
     )
-    text = "Failing servers that are not ejected, by the reason."
+    text = "Failing servers that are not ejected."
     return Family("gossip_lb_backend_kept_servers", "gauge", text, counts, ("backend", "reason"))
 
 
@@ -99,7 +95,7 @@ def server_metrics(servers: Servers, backends: Set[str], rates: ErrorRates, now:
         Family(
             "gossip_lb_server_error_ratio",
             "gauge",
-            "The share of 5xx among the recent responses of each server that has any.",
+            f"Share of 5xx responses, for up to {MAX_SERVER_SERIES} servers with recent errors.",
             ratios,
             ("backend", "server"),
         ),
@@ -118,12 +114,16 @@ def release_metrics(
     counts = Counter(each.backend for each in stopped)
     return [
         Family(
-            "gossip_lb_release_hosts", "gauge", "Hosts that run each release.", hosts, ("backend", "release")
+            "gossip_lb_release_hosts",
+            "gauge",
+            f"Hosts that run each of the {MAX_RELEASE_SERIES} most common releases.",
+            hosts,
+            ("backend", "release"),
         ),
         Family(
             "gossip_lb_backend_stopped_releases",
             "gauge",
-            "Releases that have failed on so many hosts that their deploys are rejected.",
+            "Failed releases whose deploys are rejected.",
             {each.name: counts[each.name] for each in backends},
             "backend",
         ),
@@ -135,20 +135,25 @@ def policy_metrics(decisions: PolicySnapshot, history: ChangeHistory) -> list[Fa
     held = sum(note.topic is Topic.HELD for note in decisions.notes)
     changes = {reason.value: history.counts[reason] for reason in Reason}
     return [
-        Family("gossip_lb_changes_total", "counter", "Changes of servers, by reason.", changes, "reason"),
+        Family("gossip_lb_changes_total", "counter", "Server changes.", changes, "reason"),
         Family(
             "gossip_lb_phase",
             "gauge",
-            "1 for the current state of the load balancer, and 0 for the other states.",
+            "1 for the current state, otherwise 0.",
             {each.value: int(each is decisions.state.phase) for each in PolicyPhase},
             "phase",
         ),
-        single("gossip_lb_held", "gauge", "Servers that are kept although their members have failed.", held),
-        single("gossip_lb_decisions_total", "counter", "Decisions to change servers.", history.decisions),
+        single("gossip_lb_held", "gauge", "Servers kept although their members have failed.", held),
+        single(
+            "gossip_lb_decisions_total",
+            "counter",
+            "Decisions to change one or more servers.",
+            history.decisions,
+        ),
         single(
             "gossip_lb_settle_seconds_total",
             "counter",
-            "Total seconds from the first report of a change to the decision.",
+            "Time from a change's first report to its decision.",
             history.settled_in,
         ),
     ]
@@ -166,7 +171,7 @@ def sync_metrics(*, has_fault: bool, drifted: int, swaps: int) -> list[Family]:
         single(
             "gossip_lb_config_drift",
             "gauge",
-            "Other load balancers whose server list has differed for longer than a change takes.",
+            "Other load balancers whose server list keeps differing.",
             drifted,
         ),
         single("gossip_lb_swaps_total", "counter", "Updates of haproxy.cfg.", swaps),

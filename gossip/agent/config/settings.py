@@ -256,7 +256,7 @@ class AgentConfig(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True)
     protocol: Annotated[
         int,
         Setting(
-            "Serf protocol version to advertise: 3, 4 or 5.",
+            "Serf protocol version to advertise.",
             "--protocol",
             "N",
             Serf.FLAG,

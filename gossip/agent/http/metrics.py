@@ -49,15 +49,15 @@ COUNTED = {
         (MemberJoined, MemberUpdated),
     ),
     "memberlist_msg_suspect": ("Suspicions, and their confirmations.", (MemberSuspected, SuspicionConfirmed)),
-    "memberlist_msg_dead": ("Members declared dead, or that left gracefully.", (MemberFailed, MemberLeft)),
-    "serf_member_join": ("Members that joined or came back.", (MemberJoined,)),
-    "serf_member_update": ("Members that announced new tags or a new address.", (MemberUpdated,)),
+    "memberlist_msg_dead": ("Members that failed or left.", (MemberFailed, MemberLeft)),
+    "serf_member_join": ("Members that joined or returned.", (MemberJoined,)),
+    "serf_member_update": ("Changes of members' tags or addresses.", (MemberUpdated,)),
     "serf_member_failed": ("Members that failed.", (MemberFailed,)),
     "serf_member_left": ("Members that left.", (MemberLeft,)),
     "serf_events": ("User events received.", (UserEventReceived,)),
-    "serf_queries": ("Queries received for scripts and programs.", (QueryReceived,)),
+    "serf_queries": ("User queries received.", (QueryReceived,)),
     "gossip_member_reaped_total": (
-        "Failed or left members that were removed from the member list.",
+        "Members removed from the member list.",
         (MemberReaped,),
     ),
 }
@@ -84,9 +84,13 @@ class Metrics:
                 self._suspicions[outcome] += 1
                 self._suspected_for[outcome] += now - effect.evidence.suspected_at
 
+    def of_agent(self) -> list[Family]:
+        """Return the metrics that every agent has."""
+        return [*self._members(), *self._counted(), *self._traffic(), *self._process()]
+
     async def show(self, _request: Request) -> Response:
         """Respond to a scrape."""
-        families = [*self._counted(), *self._members(), *self._traffic(), *self._process()]
+        families = self.of_agent()
         for section in self._sections:
             families += await section.collect()
         return Response(expose(families).encode(), content_type=CONTENT_TYPE)
@@ -94,9 +98,9 @@ class Metrics:
     def _counted(self) -> Iterator[Family]:
         for name, (text, kinds) in COUNTED.items():
             yield single(name, "counter", text, sum(self._seen[kind] for kind in kinds))
-        text = "Suspicions that ended, by outcome."
+        text = "Suspicions that ended."
         yield Family("gossip_suspicions_total", "counter", text, self._suspicions, "outcome")
-        text = "Total duration of the suspicions that ended, in seconds, by outcome."
+        text = "Duration of the suspicions that ended."
         yield Family("gossip_suspicion_seconds_total", "counter", text, self._suspected_for, "outcome")
 
     def _members(self) -> Iterator[Family]:
@@ -109,14 +113,14 @@ class Metrics:
         recent = sum(
             member.status is MemberStatus.FAILED and member.changed_at >= since for member in members
         )
-        text = "Members that have failed in the last ten minutes, and have not come back."
+        text = "Members that failed in the last ten minutes, and have not returned."
         yield single("gossip_members_recently_failed", "gauge", text, recent)
         by_phase = Counter(hold.phase for hold in hold_rows(members))
         holds = {phase.value: by_phase[phase] for phase in Phase}
-        yield Family("gossip_holds", "gauge", "Deploys and drains of all members, by phase.", holds, "phase")
+        yield Family("gossip_holds", "gauge", "Deploys and drains of all members.", holds, "phase")
         suspects = len(node.suspects())
         yield single("gossip_suspects", "gauge", "Members under suspicion.", suspects)
-        text = "Checksum of the alive and leaving members. It is equal on agents that agree."
+        text = "Checksum of the active members. Lasting differences between agents mean a partition."
         yield single("gossip_view_checksum", "gauge", text, checksum(members))
         states = {
             "alive": counts["alive"] + counts["leaving"] - suspects,
@@ -126,20 +130,20 @@ class Metrics:
         }
         text = "Members by memberlist's states."
         yield Family("memberlist_node_instances", "gauge", text, states, "node_state")
-        text = "Local health score of this agent, from 0 (healthy) to 7."
+        text = "This agent's health, from 0 (healthy) to 7."
         yield single("memberlist_health_score", "gauge", text, node.local_health)
         stats = node.stats()
         for queue in ("Intent", "Event", "Query"):
             depth = int(stats[f"{queue.lower()}_queue"])
-            yield single(f"serf_queue_{queue}", "gauge", "Broadcasts that are still being sent.", depth)
+            yield single(f"serf_queue_{queue}", "gauge", "Queued broadcasts.", depth)
         flaps = int(node.counters()["member_flaps"])
         yield single("serf_member_flap", "counter", "Members that rejoined soon after failing.", flaps)
 
     def _traffic(self) -> Iterator[Family]:
         driver = self._agent.driver
         traffic, admission = driver.transport.traffic, driver.admission
-        yield single("memberlist_udp_sent", "counter", "Bytes of datagrams sent.", traffic.bytes_sent)
-        text = "Bytes of datagrams received."
+        yield single("memberlist_udp_sent", "counter", "UDP bytes sent.", traffic.bytes_sent)
+        text = "UDP bytes received."
         yield single("memberlist_udp_received", "counter", text, traffic.bytes_received)
         refused = {
             "broken datagram": driver.rejected_packets,
@@ -152,22 +156,22 @@ class Metrics:
             "stream over the limit": driver.streams.places.refused + driver.streams.places.evicted,
             "impossible destination": driver.misdirected,
         }
-        text = "Packets, messages and streams that were rejected or dropped, by reason."
+        text = "Rejected or dropped packets, messages and streams."
         yield Family("gossip_refused_total", "counter", text, refused, "reason")
         since = driver.now() - DELAY_WINDOW
         late = max((delay.late for delay in driver.symptoms.delays if delay.at >= since), default=0.0)
-        text = "Longest delay of the event loop in the last minute; 0 below a tenth of a second."
+        text = "Longest event loop delay in the last minute, or 0 if below 0.1s."
         yield single("gossip_event_loop_delay_seconds", "gauge", text, late)
-        text = "Log lines dropped because the log reader was too slow."
+        text = "Log lines dropped because their reader was slow."
         yield single("gossip_log_lines_dropped_total", "counter", text, dropped_lines())
 
     def _process(self) -> Iterator[Family]:
         yield Family("gossip_build_info", "gauge", "The running version.", {self._version: 1}, "version")
         is_rejected = self._agent.reloader is not None and bool(self._agent.reloader.rejection)
-        text = "1 from a rejected reload of the settings until a reload succeeds."
+        text = "1 if the last settings reload was rejected."
         yield single("gossip_reload_rejected", "gauge", text, int(is_rejected))
         usage = resource.getrusage(resource.RUSAGE_SELF)
-        text = "Processor time used."
+        text = "CPU time used."
         yield single("process_cpu_seconds_total", "counter", text, usage.ru_utime + usage.ru_stime)
         pages = (
             int(Path("/proc/self/statm").read_text().split()[1]) if Path("/proc/self/statm").exists() else 0

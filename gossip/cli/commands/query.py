@@ -28,6 +28,7 @@ from gossip.text.escape import printable
 @click.option(
     "--relay-factor",
     type=click.IntRange(0, 255),
+    metavar="N",
     default=0,
     show_default=True,
     help="Also relay each response through this many other members.",

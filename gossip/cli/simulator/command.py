@@ -125,7 +125,9 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 @click.argument("scenario", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--seed", type=click.IntRange(min=0), help="Random seed to use instead of the one in the file.")
+@click.option(
+    "--seed", type=click.IntRange(min=0), metavar="N", help="Random seed to use instead of the file's seed."
+)
 @run_options
 def run(plugins: Plugins, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
     """Run the scenario in a TOML file."""
@@ -141,7 +143,10 @@ def run(plugins: Plugins, *, scenario: Path, seed: int | None, options: RunOptio
 
 @click.argument("seed", type=click.IntRange(min=0))
 @click.option(
-    "--most-nodes", type=click.IntRange(min=3), help="Maximum cluster size; must match the swarm command."
+    "--most-nodes",
+    type=click.IntRange(min=3),
+    metavar="N",
+    help="Must match the value that was given to the swarm command.",
 )
 @click.option("--print", "print_only", is_flag=True, help="Print the scenario as TOML instead of running it.")
 @run_options
@@ -162,11 +167,17 @@ def replay(
 @click.option(
     "--jobs",
     type=click.IntRange(1, MAX_JOBS),
+    metavar="N",
     default=1,
     show_default=True,
     help="Number of worker processes.",
 )
-@click.option("--most-nodes", type=click.IntRange(min=3), help="Maximum number of nodes per cluster.  [64]")
+@click.option(
+    "--most-nodes",
+    type=click.IntRange(min=3),
+    metavar="N",
+    help="Size of the largest cluster, 64 by default.",
+)
 @click.option("--wire", is_flag=True, help="Encode and decode every message as on a real network.")
 @click.option("--digests", is_flag=True, help="Print the trace hash of each seed.")
 def swarm(

@@ -1,16 +1,15 @@
 """The metrics use the names that Serf users graph, and a peer cannot add a time series."""
 
 import re
-from itertools import product
 
 from gossip.agent.http.metrics import checksum
 from gossip.serving.exposition import Family, expose
+from lb.status import reporter
 from tests.integration.agent.harness import declare_failed, eventually, join, running
 from tests.integration.agent.http.web import ask
-from tests.support.paths import ROOT
+from tests.tools import metrics_reference
 
 HTTP = {"http": "127.0.0.1:0"}
-PAGE = ROOT / "docs" / "howto" / "watch-a-cluster.md"
 
 
 async def scrape(agent) -> dict[str, float]:
@@ -49,17 +48,19 @@ def test_labels_are_escaped():
     assert expose([Family("m", "gauge", "", {("a", '"'): 1}, ("k", "l"))]).endswith('m{k="a",l="\\""} 1\n')
 
 
-def documented() -> set[str]:
-    """Return the metric names in the documentation. ``a_{b,c}`` expands to two names."""
-    names: set[str] = set()
-    for word in re.findall(r"`((?:gossip|serf|memberlist|process)_[\w{},]*)`", PAGE.read_text()):
-        parts = [part.split(",") for part in re.split(r"[{}]", word)]
-        names |= {"".join(each) for each in product(*parts)}
-    return names
+async def test_metrics_reference_is_up_to_date():
+    expected = await metrics_reference.reference()
+    assert metrics_reference.PATH.read_text() == expected, "run: python -m tests.tools.metrics_reference"
 
 
-async def test_every_metric_is_documented():
+async def test_every_scraped_metric_is_documented():
     async with running("a", "127.137.1.5", **HTTP) as agent:
         found = {name.partition("{")[0] for name in await scrape(agent)}
-    assert found <= documented()
-    assert {name for name in documented() if "_lb_" not in name} == found
+    documented = re.findall(r"^- `(\w+)", metrics_reference.PATH.read_text(), re.MULTILINE)
+    assert {name for name in documented if "_lb_" not in name} == found
+
+
+def test_metrics_reference_uses_every_source_of_the_load_balancer():
+    sources = {name for name in vars(reporter) if name.endswith("_metrics")}
+    assert sources
+    assert sources <= vars(metrics_reference).keys()
