@@ -143,6 +143,9 @@ def main(release: str, *arguments: str) -> int:
     build_tree(release)
     if missing := missing_files(release):
         sys.exit(f"make compat: the manual of {release} names {', '.join(missing)}: keep these paths working")
+    if not arguments:
+        # Otherwise each pytest worker builds the packages, and all of them use the same directories.
+        subprocess.run(["make", "-s", "package"], cwd=TREE, check=True)
     exit_codes = [run_pytest(*each) for each in ([arguments] if arguments else FULL_RUN)]
     return max(exit_codes, key=abs)
 
