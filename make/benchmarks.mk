@@ -1,6 +1,6 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-guard bench-accept matrix papers mutants
+.PHONY: bench bench-guard bench-accept bench-data-path matrix papers mutants
 
 bench bench-guard bench-accept: $(VENV)/ready peers
 bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (25 min, idle machine)
@@ -11,6 +11,10 @@ bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (
 
 bench-accept:  ## make today's ratios the baseline
 	$(BIN)/python -m benchmarks.comparison bench-guard --accept $(ARGS)
+
+bench-data-path: $(VENV)/ready peers  ## HAProxy's CPU time per request, beside a minimal haproxy.cfg (3 min, idle machine)
+	@command -v h2load >/dev/null || $(UNPACK) nghttp2-client
+	$(BIN)/python -m benchmarks.data_path $(ARGS)
 
 matrix: $(VENV)/ready system-peers .haproxy/3.0/haproxy  ## lost requests beside plain HAProxy, into docs/results/matrix.svg (15 min, root, idle machine)
 	$(BIN)/python -m benchmarks.matrix $(or $(ARGS),--picture docs/results/matrix.svg)
