@@ -1,6 +1,6 @@
 """An operator edits the settings, and then checks, reloads, restarts and reboots. Four properties hold:
 
-1. `check` passes exactly if a start would succeed, and says whether a reload is enough.
+1. For these edits, `check` passes exactly if a start would succeed, and says whether a reload is enough.
 2. After a reload, clients get what they get after a start with the same settings.
 3. A rejected reload changes nothing, and its sender finds out. After a reboot, the last good file is served.
 4. No edit loses the operator's own lines.
