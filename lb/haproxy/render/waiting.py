@@ -150,7 +150,8 @@ def _blockers(proxy: Proxy) -> Iterator[Line]:
 
 
 def _wait_in_backend(proxy: Proxy, milliseconds: int, blocker: Line) -> Waiting:
-    rule = f"http-request {BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }}"
+    # An old worker gets no more servers. In HAProxy 2.6, its ``nbsrv`` is 0 even if its servers are UP.
+    rule = f"http-request {BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
     limitation = (
         f"because of '{' '.join(blocker.words)}', requests wait only if they arrive while no server is UP, "
         "and fail if HAProxy is reloaded meanwhile"

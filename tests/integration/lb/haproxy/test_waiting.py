@@ -3,6 +3,8 @@
 import json
 import subprocess
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 import trio
@@ -95,6 +97,18 @@ def test_request_waits_through_reloads_for_a_server_of_the_last_worker(any_site)
     assert any_site.applications["b"].paths == ["/two/three"]
     waited.headers.remove(("connection", "close"))  # as after each response of an old worker
     assert waited == any_site.send("POST", "/one/two/three", b"order").result()
+
+
+@pytest.mark.parametrize("lines", [(), ("option allbackups",)], ids=["in the listener", "in the backend"])
+def test_request_to_an_old_worker_with_a_server_does_not_wait(generated, lines):
+    generated.start(*lines)
+    with closing(HTTPConnection(*generated.address, TIMEOUT)) as client:
+        client.request("GET", "/before")
+        client.getresponse().read()
+        generated.reload(["a"])
+        eventually(lambda: "Proxy web stopped" in generated.log.read_text())
+        client.request("GET", "/after")
+        assert client.getresponse().status == 200
 
 
 def test_large_upload_waits(generated):
