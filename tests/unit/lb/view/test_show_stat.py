@@ -15,6 +15,9 @@ from tests.unit.lb.view.views import A, row, servers
     [
         (row("UP", "L4OK"), Traffic.ACTIVE, Health.UP),
         (row("UP 1/3", "L4CON", last_chk="Connection refused"), Traffic.ACTIVE, Health.UP),
+        (row("UP 0/5", "* L4CON", last_chk="Connection refused"), Traffic.DOWN, Health.REFUSED),
+        (row("DRAIN -1/3", "* L7STS"), Traffic.DOWN, Health.DOWN),
+        (row("UP 0/5", "INI"), Traffic.ACTIVE, Health.UNKNOWN),
         (row("UP 1/2", "* L7TOUT"), Traffic.ACTIVE, Health.DOWN),  # it may be kept only for lack of another
         (row("UP", "INI"), Traffic.ACTIVE, Health.UNKNOWN),
         (row("no check"), Traffic.ACTIVE, Health.UNCHECKED),
