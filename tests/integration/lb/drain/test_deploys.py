@@ -9,6 +9,7 @@ import pytest
 
 from gossip.drain.holds import Phase, holds_in
 from tests.support.agents import OURS, SERF
+from tests.support.readme import README
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
@@ -113,6 +114,17 @@ def test_the_manuals_recipes_for_the_host_list_and_for_a_command_that_hangs(site
     assert set((balancer.folder / "hosts").read_text().split()) == {host.address for host in site.hosts}
     done = first.gossip("deploy", "--", "timeout", "--kill-after", "10", "0.1", "sleep", "600")
     assert (done.returncode, phases(first)) == (124, [])
+
+
+@pytest.mark.system
+def test_the_readmes_deploy_runs_the_release_script(site):
+    (command,) = (line for line in README.read_text().splitlines() if line.startswith("gossip deploy"))
+    host = site.hosts[0]
+    (host.folder / "release").write_text('#!/bin/sh\necho "$1" >installed\n')
+    (host.folder / "release").chmod(0o755)
+    done = host.gossip(*shlex.split(command)[1:])
+    assert (done.returncode, phases(host)) == (0, []), done.stderr
+    assert (host.folder / "installed").read_text() == "v42\n"
 
 
 @pytest.mark.system
