@@ -1,24 +1,24 @@
-"""Runs Pebble on the switch of a rig, where the rig's containers can reach it."""
+"""Runs Pebble on the switch of a rig, or in a container's network, where the site can reach it."""
 
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from tests.e2e.containers.engine import run
+from tests.e2e.containers.engine import Container, run
 from tests.e2e.containers.rig import Rig
 from tests.e2e.https.authority import Authority
 
 
-class _Switch:
-    """Offers the switch's network as a host for `Authority`."""
+class _Network:
+    """Offers the network namespace of the process `pid` as a host for `Authority`."""
 
-    def __init__(self, rig: Rig, directory: Path) -> None:
-        self.address, self.directory = rig.gateway, directory
+    def __init__(self, pid: str, address: str, directory: Path) -> None:
+        self.address, self.directory = address, directory
         self.env = os.environ | {"no_proxy": "*"}
         self.processes: list[subprocess.Popen[bytes]] = []
-        self._shell = [*rig.switch.enter("net"), "sh", "-ec"]
+        self._shell = ["nsenter", f"--target={pid}", "--net", "sh", "-ec"]
         directory.mkdir()
 
     def sh(self, script: str) -> str:
@@ -34,12 +34,23 @@ class _Switch:
 
 
 @contextmanager
-def authority_on(rig: Rig, directory: Path) -> Iterator[Authority]:
-    """Start an authority for which every name resolves to the rig's first host."""
-    switch = _Switch(rig, directory)
+def _authority_in(network: _Network, balancer_address: str) -> Iterator[Authority]:
     try:
-        yield Authority(switch, rig.hosts[0].address)
+        yield Authority(network, balancer_address)
     finally:
-        for process in switch.processes:
+        for process in network.processes:
             process.kill()
             process.wait()
+
+
+def authority_on(rig: Rig, directory: Path) -> AbstractContextManager[Authority]:
+    """Start an authority for which every name resolves to the rig's first host."""
+    return _authority_in(_Network(rig.switch.pid, rig.gateway, directory), rig.hosts[0].address)
+
+
+def authority_beside(
+    host: Container, balancer: Container, directory: Path
+) -> AbstractContextManager[Authority]:
+    """Start an authority at the address of `host`, for which every name resolves to `balancer`."""
+    network = _Network(host.inspect()["State"]["Pid"], host.address, directory)
+    return _authority_in(network, balancer.address)

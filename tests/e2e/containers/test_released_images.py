@@ -52,6 +52,18 @@ def test_released_dockerfile_builds_serves_and_leaves(
         assert balancer.members()[container.id] == "left"
 
 
+def build_released(images: Images, folder: Path, *targets: str) -> str:
+    """Unpack the last release into `folder`, build its images, and return the prefix of their names."""
+    run(["git", "archive", "-o", f"{folder}/release.tar", LAST_RELEASE])
+    run(["tar", "-xf", f"{folder}/release.tar", "-C", str(folder)])
+    prefix = f"{images.prefix}-{LAST_RELEASE}"
+    for target in targets:
+        images.build(
+            target, tag=f"{prefix}-{target}", file=f"{folder}/images/Dockerfile", context=str(folder)
+        )
+    return prefix
+
+
 def versions(site: ComposeSite) -> set[str]:
     containers = (site.container("haproxy"), *site.containers("web"))
     return {each.execute("gossip", "--version").split()[0].partition("+")[0] for each in containers}
@@ -62,13 +74,7 @@ def versions(site: ComposeSite) -> set[str]:
 def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
     images: Images, new_site: Callable[..., ComposeSite], tmp_path: Path, order: tuple[str, str]
 ) -> None:
-    run(["git", "archive", "-o", f"{tmp_path}/release.tar", LAST_RELEASE])
-    run(["tar", "-xf", f"{tmp_path}/release.tar", "-C", str(tmp_path)])
-    released = f"{images.prefix}-{LAST_RELEASE}"
-    for target in order:
-        images.build(
-            target, tag=f"{released}-{target}", file=f"{tmp_path}/images/Dockerfile", context=str(tmp_path)
-        )
+    released = build_released(images, tmp_path, *order)
     upgrades = {"haproxy": upgrade_balancer, "web": upgrade_web}
     certificate = write_certificate(tmp_path / "letsencrypt")
     with new_site(str(tmp_path / "compose.yaml"), write_override(tmp_path)) as site:
