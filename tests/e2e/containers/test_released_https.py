@@ -4,6 +4,7 @@ Clients that verify the certificate send GETs and POSTs during each step. Others
 """
 
 import ssl
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -15,7 +16,8 @@ import trio
 from gossip.version import RELEASE
 from tests.e2e.containers.authority import authority_beside, authority_on
 from tests.e2e.containers.build import build_agent
-from tests.e2e.containers.engine import BASES, Images
+from tests.e2e.containers.engine import BASES, SHOWN_LOG_LINES, Images
+from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import FOLDER, are_members, install_version
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import COMPOSE_PAGE, SwarmSite
@@ -24,7 +26,7 @@ from tests.e2e.containers.test_released_images import build_released
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
-from tests.support.load import REQUEST_TIMEOUT, Exchange, Http, Load, LostError, Traffic
+from tests.support.load import Exchange, Http, Load, LostError, Traffic
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -36,6 +38,8 @@ pytestmark = [
 
 RATE = 10
 """Requests per second of each kind."""
+MAX_IN_FLIGHT = 60
+"""Without a limit, the TLS handshakes of clients that have given up would overload a slow machine."""
 SETTINGS = f"""[lb]
 health_check = "/healthz"
 wait_for_server = "30s"
@@ -95,7 +99,7 @@ class Clients:
         """Send requests from before the block until after it. Then count the failures by their problem."""
         failures: Counter[str] = Counter()
         traffic = [*self._https(), Traffic("redirect", RATE, Http(port=80))]
-        with self._network(), Load([self._address], traffic, REQUEST_TIMEOUT) as load:
+        with self._network(), Load([self._address], traffic, max_in_flight=MAX_IN_FLIGHT) as load:
             load.wait_for(4 * RATE)
             yield failures
             self.wait_until_served(SHOP)
@@ -108,10 +112,11 @@ class Clients:
             counts = f"{problems.total()} of {len(exchanges)} failed {dict(problems)}"
             self._show(f"{step}: {kind}: {counts}, slowest {slowest:.1f} s")
             failures.update(problems)
+        self._show(f"{step}: {load.skipped} requests skipped")
 
     def wait_for_a_server(self, start_server: Callable[[], object]) -> None:
         """Check that requests wait until `start_server` is called, and then succeed."""
-        with self._network(), Load([self._address], self._https(), max_in_flight=6 * RATE) as load:
+        with self._network(), Load([self._address], self._https(), max_in_flight=MAX_IN_FLIGHT) as load:
             eventually(lambda: load.skipped or load.exchanges, what="all clients wait")
             assert not load.exchanges, load
             start_server()
@@ -163,6 +168,16 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
         clients.check_only_the_new_name_is_ordered()
 
 
+@contextmanager
+def showing_logs(balancer: Host) -> Iterator[None]:
+    """Write the end of the services' logs to standard output, which pytest shows for a failed test."""
+    try:
+        yield
+    finally:
+        for unit in ("gossip-lb", "haproxy"):
+            sys.stdout.write(balancer.sh(f"journalctl -o cat -n {SHOWN_LOG_LINES} -u {unit}") + "\n")
+
+
 def test_upgrade_and_downgrade_by_package_fail_no_request(
     released_site: Site,  # noqa: F811 - the imported fixture
     tmp_path: Path,
@@ -171,7 +186,7 @@ def test_upgrade_and_downgrade_by_package_fail_no_request(
     balancer, web = released_site
     web.write("/etc/nginx/sites-enabled/default", NGINX)
     web.sh("systemctl start nginx")
-    with authority_beside(web, balancer, tmp_path / "pebble") as authority:
+    with authority_beside(web, balancer, tmp_path / "pebble") as authority, showing_logs(balancer):
         balancer.write("/etc/gossip/ca.pem", ROOT_CA.pem.decode())
         balancer.write("/etc/gossip/lb.toml", SETTINGS.format(url=authority.url, backend="web"))
         replace_key(released_site, balancer.sh("gossip keygen"))
