@@ -175,7 +175,8 @@ class Keys:
             write_key_file(Path(self._keyring_file), ring)
             self._configured = ring.keys
         elif self._encrypt_file and ring.keys[:1] != self._configured:
-            write_single_key(Path(self._encrypt_file), ring.keys[0])
+            if ring.keys[:1] != self._keys_in_settings():  # the operator may have updated a read-only file
+                write_single_key(Path(self._encrypt_file), ring.keys[0])
             self._configured = ring.keys[:1]
 
     def _list(self, _key: bytes) -> KeyResponse:

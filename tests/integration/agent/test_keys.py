@@ -59,6 +59,20 @@ def test_a_read_only_file_keeps_the_old_key_and_the_command_says_so(cluster, tmp
     assert file.read_text() == OLD
 
 
+def test_a_read_only_file_that_the_operator_has_updated_is_not_called_old(cluster, tmp_path):
+    file = tmp_path / "key"
+    file.write_text(OLD)
+    file.chmod(0o400)
+    agent = cluster.start(OURS, "c1", f"-encrypt-file={file}")
+    change(agent)
+    file.chmod(0o600)
+    file.write_text(NEW)
+    file.chmod(0o400)
+    done = agent.run("keys", f"-remove={OLD}")
+    assert done.returncode == 0
+    assert "until a restart" not in done.stdout + done.stderr
+
+
 def test_status_warns_while_a_restart_would_load_a_key_that_is_not_in_the_keyring(cluster, tmp_path):
     file = tmp_path / "key"
     file.write_text(OLD)
