@@ -189,9 +189,9 @@ def drain(name: str, output_format: str, lb_config_file: Path | None, **flags: o
     """Stop sending new requests to the member NAME, on every load balancer.
 
     The drain covers all of the member's services. It survives restarts of the member and of the load
-    balancers, and lasts until 'gossip-lb undrain NAME'. The command does not wait for requests to finish. The
-    last server of a backend stays in rotation until another server is available. The output shows the result
-    on each load balancer.
+    balancers, and lasts until 'gossip-lb undrain NAME'. The command does not wait for requests to finish, and
+    sticky clients keep their server. The last server of a backend stays in rotation until another server is
+    available. The output shows the result on each load balancer.
 
     'gossip drain' is different: it runs on the host itself, waits for requests to finish, and has its own
     'gossip undrain'.

@@ -22,7 +22,8 @@ HAPROXY = {
     "user": About("User that runs HAProxy's workers.", "`haproxy`, if it exists and root starts HAProxy"),
     "group": About("Group that runs HAProxy's workers.", "like `user`"),
     "log": About(
-        'Arguments of HAProxy\'s `log` line. Without `notice`, HAProxy logs requests. `""` turns logging off.'
+        "Arguments of HAProxy's `log` line. For an access log, remove the word `notice`. "
+        '`""` turns logging off.'
     ),
     "global_lines": About(
         "Lines to append to `global`. They override the [built-in values](haproxy.md#built-in-values)."
