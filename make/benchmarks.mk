@@ -3,7 +3,7 @@
 .PHONY: bench bench-guard bench-accept bench-data-path matrix papers mutants
 
 bench bench-guard bench-accept: $(VENV)/ready peers
-bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (25 min, idle machine)
+bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (30 min, idle machine)
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
 bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (90 s, idle machine)

@@ -30,7 +30,7 @@ from benchmarks.comparison.scenarios import WAITING_SCENARIOS
 from benchmarks.comparison.trial import Trial
 from gossip.errors import ConfigError
 
-MINUTES = 30.0
+MINUTES = 45.0
 TRIAL_LIMIT = 360.0
 """Seconds for one program in one trial, so that a hung trial leaves time for the others."""
 MIN_AGENTS = 4
