@@ -16,8 +16,8 @@ MAX_HEADLINE_PARTS = 3
 """Problems that the headline names. Further problems are only counted."""
 MAX_NAMES = 3
 """Servers or hosts that one statement names. Further ones are only counted."""
-MAINTENANCE_TAIL = WINDOW + 3.0
-"""Seconds after maintenance was last seen in which the page's 503s may still count as recent responses."""
+ERROR_TAIL = WINDOW + 3.0
+"""Seconds after a cause of errors was last seen in which its errors may still count as recent responses."""
 RECOVERED_SHARE, HYSTERESIS_TIME = 0.01, 60.0
 """A failing backend recovers below this share of errors, or after so many seconds below the usual threshold.
 
@@ -229,7 +229,7 @@ class BackendJudge:
 
     def _recent(self, backend: str, servers: Servers, now: float) -> Responses:
         """Return the recent responses without those of the maintenance page, which reach no server."""
-        if now < self._maintenance_seen.get(backend, -math.inf) + MAINTENANCE_TAIL:
+        if now < self._maintenance_seen.get(backend, -math.inf) + ERROR_TAIL:
             return sum((self._rates.recent(name, now) for name in servers), Responses())
         return self._rates.recent(backend, now)
 

@@ -20,7 +20,7 @@ from lb.controller import Controller
 from lb.haproxy.api.observer import WorkerObserver
 from lb.policy.decision import PlanStep
 from lb.policy.view import Servers, WorkerView
-from lb.status.backends import BackendHealth
+from lb.status.backends import ERROR_TAIL, BackendHealth
 from lb.status.model import ChangeRow, ServerEventRow
 from lb.status.recent_changes import ChangeHistory, PastChange
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerEvent, ServerHistory, ServerState
@@ -59,6 +59,7 @@ class OutageEvent(NamedTuple):
 class _Outage(Struct):
     since: float
     seen_at: float
+    no_server_at: float = -math.inf  # when the backend was last seen without a server
     reported: OutageKind | None = None
 
 
@@ -75,7 +76,7 @@ class Outages:
         return None if outage is None else outage.since
 
     def observe(self, backends: Iterable[BackendHealth], now: float) -> list[OutageEvent]:
-        """Record the health of `backends`, and return what is new. Each kind is reported once per outage."""
+        """Record the health of `backends`, and return each outage that has begun, changed or ended."""
         return [event for backend in backends if (event := self._update(backend, now)) is not None]
 
     def _update(self, backend: BackendHealth, now: float) -> OutageEvent | None:
@@ -86,9 +87,12 @@ class Outages:
             return self._recover(backend, now)
         outage = self._outages.setdefault(backend.name, _Outage(now, now))
         outage.seen_at = now
-        is_known = outage.reported in (kind, OutageKind.NO_SERVER)  # no server implies errors
-        if is_known or now < outage.since + CONFIRMATION_TIME:
+        if kind is OutageKind.NO_SERVER:
+            outage.no_server_at = now
+        if kind is outage.reported or now < outage.since + CONFIRMATION_TIME:
             return None
+        if outage.reported is OutageKind.NO_SERVER and now < outage.no_server_at + ERROR_TAIL:
+            return None  # the recent errors may all be from the time without a server
         outage.reported = kind
         return OutageEvent(kind, backend, outage.since)
 

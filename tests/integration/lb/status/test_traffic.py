@@ -9,7 +9,7 @@ from lb.policy.traffic.findings import Kept
 from lb.status.backends import KEPT_BECAUSE
 from tests.integration.lb.cli.cli_runner import CliRunner, metric
 from tests.support.load import Http, Load, Traffic
-from tests.support.site import STATIC, TIMEOUT, Balancer, Site
+from tests.support.site import RELEASE_SCRIPT, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import Retry, eventually
 
 pytestmark = pytest.mark.haproxy
@@ -76,6 +76,20 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
                 assert metric(balancer, 'gossip_lb_backend_healthy_servers{backend="web"}') == 0
                 events = [(event["server"], event["text"]) for event in operator.status()["server_events"]]
                 assert {("web/web-1", "is down"), ("web/web-2", "is down")} <= set(events)
+
+
+def test_log_reports_a_server_that_returns_from_a_crash_and_fails_requests(tmp_path):
+    with Site(tmp_path) as site:
+        balancer, host = site.add_balancer(), site.add_host()
+        site.wait_until_idle()
+        with site.load(REQUESTS) as load:
+            load.wait_for(1)
+            host.signal_application(signal.SIGKILL)
+            wait_for_warning(balancer, 'msg="backend has no server in rotation"')
+            known = len(balancer.log())
+            host.fail_requests(1)
+            assert host.run(RELEASE_SCRIPT, "v2").returncode == 0
+            eventually(lambda: "requests are failing" in balancer.log()[known:], TIMEOUT, balancer.status)
 
 
 def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tmp_path, capsys):

@@ -176,6 +176,29 @@ def test_losing_the_last_server_is_one_outage_but_waiting_for_the_first_is_none(
     assert site.events == [OutageKind.NO_SERVER, OutageKind.ENDED]
 
 
+@pytest.mark.parametrize("errors", [(0, 10), (3, 3)], ids=["one server", "all servers alike"])
+def test_servers_that_return_and_fail_requests_are_reported(errors):
+    site = Site(2)
+    site.servers = [DOWN, DOWN]
+    site.run(2)
+    site.servers = [UP, UP]
+    site.run(2, (10, 0), (10, 0))
+    site.run(20, (10, errors[0]), (10, errors[1]))
+    assert site.events == [OutageKind.NO_SERVER, OutageKind.ERRORS]
+    site.run(25, (10, 0), (10, 0))
+    assert site.events == [OutageKind.NO_SERVER, OutageKind.ERRORS, OutageKind.ENDED]
+
+
+def test_server_that_keeps_crashing_is_reported_once():
+    site = Site(1)
+    for _ in range(10):
+        site.servers = [DOWN]
+        site.run(5, unrouted=10)
+        site.servers = [UP]
+        site.run(10, (10, 0))
+    assert site.events == [OutageKind.NO_SERVER]
+
+
 def test_maintenance_page_is_no_outage_neither_during_nor_after_the_maintenance():
     site = Site(1)
     site.run(1, unrouted=50)  # the reload has finished, but gossip-lb does not know that yet
