@@ -21,8 +21,9 @@ import socket
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self
 
@@ -141,7 +142,9 @@ class Host(Member):
         self.env["ADDRESS"] = f"{self.address}:{APPLICATION_PORT}"
         if application == DJANGO:
             subprocess.run([RELEASE_SCRIPT, "first"], cwd=self.folder, env=self.env, check=True)
-            self._wait_until_listening()  # the first server of a backend is UP before its first health check
+            # gunicorn listens long before Django has loaded. A backend's first server would be UP at once,
+            # and then fail its health checks on a busy machine.
+            eventually(self._responds, TIMEOUT, f"Django on {self.name}")
         elif application == STATIC:
             (self.folder / "index.html").write_text(self.name)
             (self.folder / "healthz").write_text("ok")
@@ -151,11 +154,16 @@ class Host(Member):
     def serve(self, *command: str) -> None:
         """Start any program as the application, and wait until it listens."""
         self.server = self.spawn(command, "application.log")
-        self._wait_until_listening()
-
-    def _wait_until_listening(self) -> None:
         what = f"the application's port on {self.name}"
         eventually(lambda: accepts_connections(self.address, APPLICATION_PORT), TIMEOUT, what)
+
+    def _responds(self) -> bool:
+        """Return whether the application sends an HTTP response, with any status."""
+        connection = HTTPConnection(self.address, APPLICATION_PORT, timeout=TIMEOUT)
+        with closing(connection), suppress(OSError):
+            connection.request("HEAD", "/healthz", headers={"Host": self.env.get("HTTPS_HOST", self.address)})
+            return bool(connection.getresponse().status)
+        return False
 
     def signal_application(self, number: signal.Signals) -> None:
         if self.server is not None:
