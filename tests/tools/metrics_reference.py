@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable
 from pathlib import Path
-from unittest.mock import Mock
 
 import trio
 
@@ -14,6 +13,7 @@ from lb.status.certificates import certificate_metrics, certificate_report
 from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
 from lb.status.recent_changes import ChangeHistory
 from tests.integration.agent.harness import running
+from tests.unit.lb.policy.reconciler_harness import reconciler
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "metrics.md"
 PAGE = """\
@@ -57,7 +57,7 @@ def _of_empty_balancer() -> list[Family]:
         *backend_metrics(()),
         *release_metrics((), (), ()),
         *server_metrics({}, frozenset(), ErrorRates(), 0),
-        *policy_metrics(Mock(notes=()), ChangeHistory()),
+        *policy_metrics(reconciler().snapshot, ChangeHistory()),
         *sync_metrics(has_fault=False, drifted=0, swaps=0),
     ]
 
