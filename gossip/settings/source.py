@@ -92,20 +92,20 @@ def environment_source(
     environ: Mapping[str, str],
     prefix: str,
     other_prefixes: tuple[str, ...] = (),
-    later: Collection[Declared] = (),
+    extra: Collection[Declared] = (),
 ) -> Source:
     """Return the source for variables: `prefix` and a key of the setting in upper case.
 
-    `later` are the settings that were added after 0.5.0, which need not be fields of `kind`. A typo of their
-    variables is not an error, because an earlier release has started with that variable.
+    `extra` are further settings that have variables, but are not fields of `kind`.
 
     Raises:
-        ConfigError: an unknown variable looks like a typo of a known variable, or two variables of one
-            setting have different values. `foreign_variables` returns all unknown variables.
+        ConfigError: an unknown variable looks like a typo of a known variable whose setting lacks
+            `Setting.warns_on_typo`, or two variables of one setting have different values.
+            `foreign_variables` returns all unknown variables.
     """
-    variables = _variables(kind, prefix, later)
-    for name, intended in foreign_variables(kind, environ, prefix, other_prefixes, later).items():
-        if intended and variables[intended] not in later:
+    variables = _variables(kind, prefix, extra)
+    for name, intended in foreign_variables(kind, environ, prefix, other_prefixes, extra).items():
+        if intended and not variables[intended].setting.warns_on_typo:
             raise ConfigError(f"environment variable {name} sets nothing (did you mean {intended}?)")
     given = {name: value for spelling, value in environ.items() if (name := bare(spelling)) in variables}
     for variable, value in given.items():
@@ -147,20 +147,20 @@ def foreign_variables(
     environ: Mapping[str, str],
     prefix: str,
     other_prefixes: tuple[str, ...] = (),
-    later: Collection[Declared] = (),
+    extra: Collection[Declared] = (),
 ) -> dict[str, str]:
     """Return the variables that have `prefix` but set nothing, each with the variable that it misspells.
 
     A variable that misspells none has "". It probably belongs to another program.
     """
-    variables = _variables(kind, prefix, later)
+    variables = _variables(kind, prefix, extra)
     unknown = _unknown_variables(environ, variables, prefix, other_prefixes)
     return {name: _intended_variable(name, variables, prefix) for name in unknown}
 
 
-def _variables(kind: type[Struct], prefix: str, later: Iterable[Declared]) -> dict[str, Declared]:
+def _variables(kind: type[Struct], prefix: str, extra: Iterable[Declared]) -> dict[str, Declared]:
     """Return each variable with its setting."""
-    items = (*later, *settings_of(kind).values())
+    items = (*extra, *settings_of(kind).values())
     return {variable: item for item in items for variable in item.variables(prefix)}
 
 

@@ -50,6 +50,7 @@ EabKid = Annotated[
         "--acme-eab-kid",
         "ID",
         is_live=True,
+        warns_on_typo=True,
         refine=parse_eab_kid,
     ),
 ]
@@ -60,6 +61,7 @@ EabKeyFile = Annotated[
         "--acme-eab-key-file",
         "FILE",
         is_live=True,
+        warns_on_typo=True,
         refine=parse_eab_key_file,
     ),
 ]
@@ -69,6 +71,7 @@ EabKey = Annotated[
         "The HMAC key itself, instead of `acme_eab_key_file`.",
         is_secret=True,
         is_live=True,
+        warns_on_typo=True,
         refine=parse_eab_key,
     ),
 ]

@@ -57,8 +57,6 @@ RENDER_ONLY = (
     *("admin_socket", "state_file", "directory", "routes", "backend", "https"),
     *(key for key in TEMPLATE_SETTINGS if key != "health_check"),
 )
-_LATER_SETTINGS = ("acme_eab_kid", "acme_eab_key_file", "acme_eab_key")
-"""The settings of ``[lb]`` that 0.5.0 lacked. List each new one, so that its typos get only a warning."""
 _OBSOLETE = {
     "arrive_calm": "arrive_quiet sets the time between server changes",
     "join_wait": "after a restart, a server stays until HAProxy reports it DOWN",
@@ -262,10 +260,10 @@ def _read_sources(
     ignored = ignored_variables(environ, backends)
     usable = {name: value for name, value in environ.items() if name not in ignored}
     keys = table_keys(backends)
-    later = [*(key.item for key in keys), *(settings_of(LbConfig)[name] for name in _LATER_SETTINGS)]
-    environment = environment_source(LbConfig, usable, ENVIRONMENT_PREFIX, later=later)
+    in_tables = [key.item for key in keys]
+    environment = environment_source(LbConfig, usable, ENVIRONMENT_PREFIX, extra=in_tables)
     file = with_table_variables(file, environment, keys)
-    unknown = foreign_variables(LbConfig, usable, ENVIRONMENT_PREFIX, later=later)
+    unknown = foreign_variables(LbConfig, usable, ENVIRONMENT_PREFIX, extra=in_tables)
     warnings = [*starmap(_unknown_variable_warning, unknown.items()), *ignored.values()]
     return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], warnings
 

@@ -66,7 +66,8 @@ def _as_variable(text: str) -> str:
 
 def _keys_of(kind: type[Struct], table: tuple[str, ...], prefix: str) -> Iterator[TableKey]:
     for key, value_type in _value_types(kind).items():
-        yield TableKey((*table, key), Declared(prefix + key, value_type, None, Setting("")))
+        item = Declared(prefix + key, value_type, None, Setting("", warns_on_typo=True))
+        yield TableKey((*table, key), item)
 
 
 @cache

@@ -13,10 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from gossip.agent.config import AgentConfig
 from gossip.cli.commands import cli
 from gossip.cli.main import run
+from gossip.settings.setting import settings_of
 from lb.cli import run as run_balancer
 from lb.cli.program import cli as balancer
+from lb.settings.config import LbConfig
 from tests.compat import surface
 
 HERE = Path(__file__).parent
@@ -102,6 +105,15 @@ def test_released_interfaces_are_unchanged(part):
         path: entry["now"] for path, entry in CHANGES.items() if path.startswith(f"{part.__name__}/")
     }
     assert changed == explained
+
+
+@pytest.mark.parametrize(("program", "kind"), [("agent", AgentConfig), ("balancer", LbConfig)])
+def test_typo_of_a_variable_that_is_newer_than_0_5_0_is_not_an_error(program, kind):
+    """0.5.0 has started with such a variable, so a Dockerfile may have it."""
+    released = json.loads((HERE / "released/a4489ae/settings.json").read_text())[program]
+    settings = settings_of(kind)
+    lenient = {name for name, item in settings.items() if item.setting.warns_on_typo}
+    assert lenient == settings.keys() - released.keys()
 
 
 def test_each_change_names_the_bug_that_it_fixes():
