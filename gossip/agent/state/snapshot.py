@@ -18,7 +18,6 @@ import os
 import stat
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from threading import Lock
 
 import trio
 
@@ -111,7 +110,6 @@ class SnapshotFile:
         self._has_news = trio.Event()
         if problem:
             self._log_write_error(problem)
-        self._writing = Lock()  # an abandoned thread may still be writing
         close_on_fork(self)
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
@@ -130,18 +128,16 @@ class SnapshotFile:
     async def run(self, node: SerfNode) -> None:
         """Write the changes of `node` until cancelled, and then flush the remaining changes."""
         self._drop_former_names(node.members()[0].address)
-        try:
-            while True:
-                self._has_news = trio.Event()
-                await self._flush(node)
-                with trio.move_on_after(0 if self._must_rewrite else CLOCK_INTERVAL):
-                    await self._has_news.wait()
-                await trio.sleep(FLUSH_INTERVAL)
-        finally:
-            with trio.move_on_after(LAST_FLUSH_TIMEOUT, shield=True) as scope:
-                await self._flush(node, last=True)
-            if scope.cancelled_caught:
-                log.error("snapshot incomplete: the disk is too slow", extra={"file": self._path})
+        # A cancelled flush would lose its lines, so the writing task ends by itself, or at its deadline.
+        stopped, writing = trio.Event(), trio.CancelScope(shield=True)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._write_until, stopped, node, writing)
+            try:
+                await trio.sleep_forever()
+            finally:
+                writing.deadline = trio.current_time() + LAST_FLUSH_TIMEOUT
+                stopped.set()
+                self._has_news.set()
 
     def close(self) -> None:
         """Release the file for another agent."""
@@ -154,6 +150,20 @@ class SnapshotFile:
         return -1 if self._fd is None else self._fd
 
     # --- writing ------------------------------------------------------------------------------------------
+
+    async def _write_until(self, stopped: trio.Event, node: SerfNode, scope: trio.CancelScope) -> None:
+        """Flush the changes of `node` inside `scope`, until `stopped` is set, and then once more."""
+        with scope:
+            while not stopped.is_set():
+                self._has_news = trio.Event()
+                await self._flush(node)
+                with trio.move_on_after(0 if self._must_rewrite else CLOCK_INTERVAL):
+                    await self._has_news.wait()
+                with trio.move_on_after(FLUSH_INTERVAL):
+                    await stopped.wait()
+            await self._flush(node, last=True)
+        if scope.cancelled_caught:
+            log.error("snapshot incomplete: the disk is too slow", extra={"file": self._path})
 
     async def _flush(self, node: SerfNode, *, last: bool = False) -> None:
         """Append the pending changes, or replace the file if it is too large or a write has failed."""
@@ -205,7 +215,7 @@ class SnapshotFile:
     async def _write(self, writer: _Writer, text: bytes) -> bool:
         """Write in a thread. On failure, log the error once, schedule a rewrite and return False."""
         try:
-            await trio.to_thread.run_sync(self._locked, writer, text, abandon_on_cancel=True)
+            await trio.to_thread.run_sync(writer, text, abandon_on_cancel=True)
         except OSError as error:
             self._must_rewrite = True
             self._rewrite_at = trio.current_time() + REWRITE_INTERVAL
@@ -223,10 +233,6 @@ class SnapshotFile:
                 extra={"file": self._path, "reason": reason, "after": Seconds(REWRITE_INTERVAL)},
             )
         self._is_broken = True
-
-    def _locked(self, writer: _Writer, text: bytes) -> None:
-        with self._writing:
-            writer(text)
 
     def _append(self, text: bytes, *, durable: bool) -> None:
         if self._fd is None or not _is_at(self._fd, self._path):

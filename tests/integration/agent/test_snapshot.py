@@ -6,6 +6,8 @@ import stat
 from pathlib import Path
 
 import pytest
+import trio
+import trio.testing
 
 from gossip.agent.state import snapshot as module
 from gossip.agent.state.snapshot import MIN_REPLACED_BYTES, open_snapshot
@@ -17,11 +19,13 @@ from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive
 from tests.integration.agent.harness import declare_failed, eventually, join, running, statuses, where
+from tests.support.waiting import TIMEOUT
 
 
 @pytest.fixture(autouse=True)
 def _frequent_flushes(monkeypatch):
     monkeypatch.setattr(module, "FLUSH_INTERVAL", 0.02)
+    monkeypatch.setattr(module, "LAST_FLUSH_TIMEOUT", TIMEOUT)  # a busy machine's disk may be slow
 
 
 @pytest.fixture
@@ -85,6 +89,36 @@ async def test_killed_agent_rejoins_and_receives_missed_events(path):
             await eventually(lambda: statuses(a) == everybody, "the cluster again")
             await eventually(lambda: "meanwhile" in heard, "the event that was missed")
     assert "before" not in heard
+
+
+async def test_write_that_has_not_begun_when_the_agent_stops_is_not_lost(path):
+    threads = trio.to_thread.current_default_thread_limiter()
+    threads.total_tokens = 1
+    async with running("a", "127.1.40.3", **settings(path)) as a:
+        await eventually(lambda: f"alive: a {where(a)}" in logged(path), "the first write")
+        async with threads:  # no thread can start, as on a busy machine
+            a.driver.apply(lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now))
+            await eventually(lambda: threads.statistics().tasks_waiting, "the next write")
+            a.stop()
+            await trio.testing.wait_all_tasks_blocked()
+    assert "event-clock: 1" in logged(path)
+
+
+async def test_idle_agent_stops_without_waiting_for_the_next_write(path, monkeypatch, caplog):
+    monkeypatch.setattr(module, "FLUSH_INTERVAL", 3600)
+    monkeypatch.setattr(module, "CLOCK_INTERVAL", 3600)
+    async with running("a", "127.1.40.3", **settings(path)) as a:
+        await eventually(lambda: f"alive: a {where(a)}" in logged(path), "the first write")
+    assert "snapshot incomplete" not in caplog.text
+
+
+async def test_agent_stops_although_a_write_never_ends(path, monkeypatch, caplog):
+    monkeypatch.setattr(module, "LAST_FLUSH_TIMEOUT", 0.05)
+    threads = trio.to_thread.current_default_thread_limiter()
+    threads.total_tokens = 1
+    async with running("a", "127.1.40.3", **settings(path)) as a, threads:
+        a.stop()
+        await eventually(lambda: "snapshot incomplete: the disk is too slow" in caplog.text, "the error")
 
 
 async def test_agent_that_left_does_not_rejoin_unless_configured_to(path):
