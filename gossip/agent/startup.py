@@ -107,8 +107,8 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         flight_recorder = FlightRecorder(Path(config.record_dir))
         if config.record:
             node = flight_recorder.record(node)
-    rpc_port = rpc.port if rpc is not None else 0
-    driver = Driver(node, transport, envelope, rpc_port, is_address_guessed=_is_guessed(config, transport))
+    rpc_address = rpc.tcp_address if rpc is not None else None
+    driver = Driver(node, transport, envelope, rpc_address, is_address_guessed=_is_guessed(config, transport))
     if flight_recorder is not None:
         driver.on_bug = flight_recorder.dump_after_bug
     if snapshot is not None:

@@ -17,6 +17,7 @@ from gossip.serving.connection_limits import ConnectionLimits, ConnectionSlot, s
 from gossip.serving.endpoint import Endpoint
 from gossip.serving.log.exceptions import BugReporter
 from gossip.serving.resolve import resolve
+from gossip.wire.address import Address
 
 BACKLOG = 64
 SOCKET_MODE = 0o600
@@ -36,8 +37,8 @@ class RpcListener:
         self._path = path
         self._inode = path.stat().st_ino if path else 0
         name = listener.getsockname()
-        self.address = str(path) if path else str(Endpoint(name[0], name[1]))
-        self.port: int = 0 if path else name[1]  # 0 for a Unix socket
+        self.tcp_address = None if path else Address(name[0], name[1])
+        self.address = str(path or self.tcp_address)
 
     async def accept(self) -> trio.SocketStream:
         """Wait for the next client. Raises `OSError` if the process has no free descriptor."""

@@ -89,7 +89,7 @@ class Driver:
         node: SerfNode,
         transport: Transport,
         envelope: Envelope,
-        rpc_port: int = 0,
+        rpc: Address | None = None,
         *,
         is_address_guessed: bool = False,
     ) -> None:
@@ -108,7 +108,7 @@ class Driver:
             lambda address: address in node.swim.table.name_at or node.swim.reclaims.is_claimant(address),
             self.now(),
         )
-        self.destinations = EgressFilter(transport.address, node.members()[0].address, rpc_port)
+        self.destinations = EgressFilter(transport.address, node.members()[0].address, rpc)
         self.own_address = OwnAddress(
             node,
             self.apply,

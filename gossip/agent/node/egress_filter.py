@@ -8,22 +8,23 @@ own loopback interface, or to its own IPC port. Addresses that an operator gives
 from functools import lru_cache
 from ipaddress import ip_address
 
-from gossip.wire.address import ADDRESS_CACHE_SIZE, Address, unusable_reason
+from gossip.agent.node.interfaces import UNSPECIFIED
+from gossip.wire.address import ADDRESS_CACHE_SIZE, Address, pack_address, unpack_address, unusable_reason
 
 
 class EgressFilter:
     """Checks destination addresses for one agent. `refusal(address)` returns why one is blocked, if it is."""
 
-    def __init__(self, bound: Address, advertised: Address, rpc_port: int = 0) -> None:
+    def __init__(self, bound: Address, advertised: Address, rpc: Address | None = None) -> None:
         """Create a filter from this agent's own addresses.
 
         Args:
             bound: The address that the gossip sockets are bound to.
             advertised: The address that the agent advertises to peers.
-            rpc_port: The TCP port of the agent's IPC, or 0 if the IPC does not use TCP.
+            rpc: The address that the agent's IPC is bound to, or None if the IPC does not use TCP.
         """
         self._bound = bound
-        self._rpc_port = rpc_port
+        self._rpc = rpc
         self.move(advertised)
 
     def move(self, advertised: Address) -> None:
@@ -41,11 +42,18 @@ class EgressFilter:
         """Return the reason why no member can be at `to`, or an empty string if the address is allowed."""
         if found := unusable_reason(to.host):
             return f"the address is {found}"
-        is_loopback = ip_address(to.host).is_loopback
-        if is_loopback and not self._loopback:
+        if ip_address(to.host).is_loopback and not self._loopback:
             return "the address is loopback, and this agent's is not"
         if to in self._own:
             return "the address is this agent's own"
-        if self._rpc_port and to.port == self._rpc_port and (is_loopback or to.host in self._own_hosts):
+        if self._is_own_ipc(to):
             return "the address is this agent's own IPC"
         return ""
+
+    def _is_own_ipc(self, to: Address) -> bool:
+        """Return whether the IPC listens at `to`. A member may have the same port at another IP address."""
+        if self._rpc is None or to.port != self._rpc.port:
+            return False
+        if self._rpc.host in UNSPECIFIED:
+            return to.host in self._own_hosts or ip_address(to.host).is_loopback
+        return to == unpack_address(pack_address(self._rpc.host), self._rpc.port)  # unmaps ::ffff:A.B.C.D

@@ -9,10 +9,10 @@ from gossip.swim.effects import OpenPushPull, OpenStreamPing
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, Ping
-from tests.integration.agent.harness import eventually, ipc, running, where
+from tests.integration.agent.harness import eventually, ipc, join, running, where
 
-ELSEWHERE = EgressFilter(Address("0.0.0.0", 7946), Address("10.0.0.5", 7946), 7373)
-ON_LOOPBACK = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946), 7373)
+ELSEWHERE = EgressFilter(Address("0.0.0.0", 7946), Address("10.0.0.5", 7946), Address("0.0.0.0", 7373))
+LOOPBACK = Address("127.0.0.2", 7946)
 
 
 @pytest.mark.parametrize(
@@ -41,13 +41,28 @@ def test_other_addresses_are_allowed(host):
 
 
 def test_agent_on_loopback_may_reach_loopback():
-    assert ON_LOOPBACK.refusal(Address("127.0.0.3", 7946)) == ""
-    assert "own IPC" in ON_LOOPBACK.refusal(Address("127.0.0.1", 7373))
+    assert EgressFilter(LOOPBACK, LOOPBACK).refusal(Address("127.0.0.3", 7946)) == ""
+
+
+@pytest.mark.parametrize(
+    ("rpc_host", "blocked"),
+    [
+        ("127.0.0.1", {"127.0.0.1"}),
+        ("::ffff:127.0.0.1", {"127.0.0.1"}),
+        ("10.0.0.6", {"10.0.0.6"}),
+        ("0.0.0.0", {"127.0.0.1", "127.0.0.3", "10.0.0.5"}),
+        ("::", {"127.0.0.1", "127.0.0.3", "10.0.0.5"}),
+    ],
+)
+def test_port_of_the_ipc_is_blocked_only_where_the_ipc_listens(rpc_host, blocked):
+    destinations = EgressFilter(LOOPBACK, Address("10.0.0.5", 7946), Address(rpc_host, 7373))
+    hosts = ("127.0.0.1", "127.0.0.3", "10.0.0.5", "10.0.0.6")
+    assert {host for host in hosts if destinations.refusal(Address(host, 7373))} == blocked
+    assert not any(destinations.refusal(Address(host, 7374)) for host in hosts)
 
 
 def test_no_port_is_blocked_without_a_tcp_rpc_listener():
-    destinations = EgressFilter(Address("127.0.0.2", 7946), Address("127.0.0.2", 7946))
-    assert destinations.refusal(Address("127.0.0.1", 0)) == ""
+    assert EgressFilter(LOOPBACK, LOOPBACK).refusal(Address("127.0.0.1", 0)) == ""
 
 
 async def test_forged_member_address_gets_no_packets_or_streams(caplog):
@@ -71,6 +86,17 @@ async def test_forged_member_address_gets_no_packets_or_streams(caplog):
         async with ipc(a) as client:
             assert await client.ask("stats", 2) == ""
     sender.close()
+
+
+async def test_member_that_gossips_on_the_port_number_of_the_ipc_gets_packets():
+    async with (
+        running("a", "127.1.29.4", rpc_addr="127.1.29.4:7373") as a,
+        running("b", "127.1.29.5", bind="127.1.29.5:7373") as b,
+    ):
+        await join(a, b)
+        a.set_tags({"role": "web"})
+        await eventually(lambda: b.driver.node.member("a").tags, "the new tags")
+        assert a.driver.misdirected == 0
 
 
 async def test_real_sender_gets_a_reply_at_any_address():
