@@ -7,7 +7,7 @@ import pytest
 
 from tests.support import forked
 from tests.support.agents import OURS, SERF, agents
-from tests.support.waiting import TIMEOUT, eventually
+from tests.support.waiting import TIMEOUT, Retry, eventually
 
 KEY_CHANGES = ("install", "use", "remove")
 
@@ -53,12 +53,19 @@ def test_serf_cli_prints_the_same_output_for_a_gossip_agent(agent, words):
         ("query", "-timeout=10ms", "-format=json", "load"),
         ("query", "-timeout=10ms", "-node=elsewhere", "load"),
         ("query", "-timeout=10ms", "-tag=role=^w", "load"),
+        ("query", "-timeout=10ms", "-relay-factor=1", "load"),
     ],
 )
 def test_events_and_queries_print_the_same_from_either_command_line(agent, words):
-    """The only member acknowledges its own query as it sends it, so the timeout cannot cut the ack off."""
-    ours, serfs = (agent.run(*words, client=client) for client in (OURS, SERF))
-    assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout)
+    """The only member acknowledges its own query as it sends it, so the timeout cannot cut the ack off.
+
+    Only Serf's command is repeated. It may drop an ack that it reads together with the end of the query.
+    """
+    ours = agent.run(*words, client=OURS)
+    for attempt in Retry():
+        with attempt:
+            serfs = agent.run(*words, client=SERF)
+            assert (ours.returncode, ours.stdout) == (serfs.returncode, serfs.stdout)
 
 
 @pytest.mark.serf
@@ -89,7 +96,6 @@ def test_round_trips_print_the_same_from_either_command_line(agent, words):
 @pytest.mark.parametrize(
     "words",
     [
-        ("query", "-timeout=10ms", "-relay-factor=1", "load"),
         ("query", "-timeout=10ms", "-format=xml", "load"),
         ("join", "-replay", "127.0.0.1:1"),
         ("force-leave", "-prune", "nobody"),
