@@ -57,7 +57,9 @@ def test_agent_on_loopback_may_reach_loopback():
 def test_port_of_the_ipc_is_blocked_only_where_the_ipc_listens(rpc_host, blocked):
     destinations = EgressFilter(LOOPBACK, Address("10.0.0.5", 7946), Address(rpc_host, 7373))
     hosts = ("127.0.0.1", "127.0.0.3", "10.0.0.5", "10.0.0.6")
-    assert {host for host in hosts if destinations.refusal(Address(host, 7373))} == blocked
+    for host in hosts:
+        expected = "the address is this agent's own IPC" if host in blocked else ""
+        assert destinations.refusal(Address(host, 7373)) == expected, host
     assert not any(destinations.refusal(Address(host, 7374)) for host in hosts)
 
 
