@@ -15,7 +15,7 @@ class Contender(StrEnum):
     """The load balancers."""
 
     OURS = "ours"  # the working tree
-    RELEASE = "0.5.0"
+    RELEASE = "0.6.0"
     PLAIN = "plain"
 
 

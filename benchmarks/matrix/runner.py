@@ -25,7 +25,7 @@ from benchmarks.matrix.schedule import plan
 from benchmarks.matrix.site import SiteConfig
 from tests.support.paths import ROOT
 
-RELEASE_COMMIT = "a4489ae9"
+RELEASE_COMMIT = "5813b071"
 SETTLE_TIME = 2.0
 """Seconds between the last site being up and the first request."""
 RUN_TIMEOUT = 300.0

@@ -62,7 +62,7 @@ def test_recording_explains_why_the_member_failed(file, capsys):
             ]
 
 
-@pytest.mark.parametrize("version", ["2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae"])
+@pytest.mark.parametrize("version", ["2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07"])
 def test_recording_of_a_release_replays_exactly(version, capsys):
     assert run(["sim", "replay-recording", str(FILES[0].with_name(f"recording-{version}.recording"))]) == 0
     assert "the final state and every effect match" in capsys.readouterr().out

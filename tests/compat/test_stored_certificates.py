@@ -37,31 +37,31 @@ def test_copy_of_2a400aa_stays_in_use_and_is_reported(tmp_path, monkeypatch, has
     assert (served.names, served.not_after) == (certificate.names, leaf.not_valid_after_utc.timestamp())
 
 
-@pytest.fixture
-def storage(tmp_path):
-    """Provide a copy of the ACME files of a4489ae."""
-    return Storage(shutil.copytree(FILES / "lb-a4489ae", tmp_path / "lb"), AUTHORITY)
+@pytest.fixture(params=["lb-a4489ae", "lb-5813b07"])
+def storage(request, tmp_path):
+    """Provide a copy of a release's ACME files."""
+    return Storage(shutil.copytree(FILES / request.param, tmp_path / request.param), AUTHORITY)
 
 
-def stored(name):
-    """Return the content of one of the ACME files of a4489ae, as plain values."""
-    (path,) = (FILES / "lb-a4489ae/.lb.acme").rglob(f"{name}.json")
+def stored(storage, name):
+    """Return the content of one of the files that `storage` was copied from, as plain values."""
+    (path,) = (FILES / storage.parent.name / ".lb.acme").rglob(f"{name}.json")
     return json.loads(path.read_bytes())["content"]
 
 
 def test_acme_account_keeps_its_key(storage):
-    assert storage.account_key() == stored("account")["key"]
+    assert storage.account_key() == stored(storage, "account")["key"]
 
 
 @pytest.mark.parametrize(("host", "part"), [(ISSUED, "certificate"), (PENDING, "order")])
 def test_acme_record_is_read_whole(storage, host, part):
     record = json.loads(msgspec.json.encode(storage.load(storage.path_of(host))))
     assert record[part]
-    assert dict(differences(stored(host), record, host)) == {}
+    assert dict(differences(stored(storage, host), record, host)) == {}
 
 
 def test_issued_certificate_is_offered_with_its_key(storage):
     (offered,) = storage.certificate_files([ISSUED, PENDING]).values()
-    certificate = stored(ISSUED)["certificate"]
+    certificate = stored(storage, ISSUED)["certificate"]
     assert certificate["chain"].encode() in offered
     assert certificate["key"].encode() in offered

@@ -87,7 +87,8 @@ def test_a_tags_file_has_its_tags(version, more):
 
 
 @pytest.mark.parametrize(
-    ("version", "clocks"), [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1)), ("a4489ae", (6, 0, 1))]
+    ("version", "clocks"),
+    [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1)), ("a4489ae", (6, 0, 1)), ("5813b07", (5, 0, 1))],
 )
 def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):
     saved = read_snapshot((FILES / f"snapshot-{version}").read_bytes(), rejoin=False).saved
@@ -142,7 +143,7 @@ def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
     assert site.read_good() == whole
 
 
-@of("marked-81c6da5", "marked-a4489ae")
+@of("marked-81c6da5", "marked-a4489ae", "marked-5813b07")
 def test_managed_block_is_recognized_and_its_servers_are_restored(site):
     inherited = restore_servers(site, PlanConfig())
     assert inherited.origin is FileOrigin.SHARED
@@ -194,8 +195,10 @@ def test_lines_preserved_by_take_over_are_kept(site):
     "db27e75",
     "6cbb2d8",
     "a4489ae",
+    "5813b07",
     "marked-81c6da5",
     "marked-a4489ae",
+    "marked-5813b07",
 )
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
@@ -220,6 +223,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     "db27e75",
     "6cbb2d8",
     "a4489ae",
+    "5813b07",
     "marked-81c6da5",
 )
 def test_haproxy_started_by_the_previous_run_is_found(site):
@@ -244,8 +248,10 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
     "db27e75",
     "6cbb2d8",
     "a4489ae",
+    "5813b07",
     "marked-81c6da5",
     "marked-a4489ae",
+    "marked-5813b07",
 )
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
@@ -253,7 +259,7 @@ def test_members_of_the_previous_run_are_contacted_again(site):
     assert len(read_peer_cache(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
@@ -266,7 +272,7 @@ def test_a_freeze_still_applies(site):
     assert read_freeze(site).reason in ("a person froze it", "an operator froze it")
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -276,7 +282,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
 def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -291,7 +297,18 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 @pytest.mark.haproxy
 @pytest.mark.parametrize(
     "version",
-    ["088efd9", "931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae"],
+    [
+        "088efd9",
+        "931629c",
+        "81c6da5",
+        "432d58f",
+        "2a400aa",
+        "e1f79a6",
+        "db27e75",
+        "6cbb2d8",
+        "a4489ae",
+        "5813b07",
+    ],
 )
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()

@@ -14,7 +14,11 @@ from tests.support.load import HTTP_PORT
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(180)]
+pytestmark = [
+    pytest.mark.haproxy,
+    pytest.mark.timeout(180),
+    pytest.mark.parametrize("version", [pytest.param("a4489ae", marks=pytest.mark.system), "5813b07"]),
+]
 
 FILES = Path(__file__).with_name("files")
 WAITING = '[lb]\nwait_for_server = "5m"\n'
@@ -41,13 +45,13 @@ def response_after_waiting(site: Site, balancer: Balancer) -> HTTPResponse:
     return response
 
 
-def test_request_waits_with_the_template_of_a4489ae(site):
-    balancer = site.add_balancer(WAITING, {"template": FILES / "template-a4489ae.j2", "backend": "web"})
+def test_request_waits_with_the_template_of_a_release(site, version):
+    balancer = site.add_balancer(WAITING, {"template": FILES / f"template-{version}.j2", "backend": "web"})
     assert response_after_waiting(site, balancer).status == 200
 
 
-def test_request_waits_with_the_user_managed_file_of_a4489ae(site):
-    stored = FILES / "marked-a4489ae"
+def test_request_waits_with_the_user_managed_file_of_a_release(site, version):
+    stored = FILES / f"marked-{version}"
     config = (stored / "haproxy.cfg").read_text()
     local = {
         "/srv/lb": "{folder}",

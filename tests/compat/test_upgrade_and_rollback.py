@@ -12,7 +12,7 @@ from tests.support.load import Http, Traffic
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae")
+RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(180)]
@@ -39,7 +39,7 @@ def change_key(agent: Agent) -> None:
 
 
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second, third, fourth, fifth, sixth, seventh, eighth = (
+    first, second, third, fourth, fifth, sixth, seventh, eighth, ninth = (
         program_of(version, tmp_path / version) for version in RELEASED
     )
     with agents(tmp_path) as cluster:
@@ -59,6 +59,7 @@ def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path
             (sixth, 1),
             (seventh, 1),
             (eighth, 1),
+            (ninth, 1),
             (second, 1),
         ]
         for step, (program, number) in enumerate(steps):

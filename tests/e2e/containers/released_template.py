@@ -8,7 +8,7 @@ from tests.e2e.containers.engine import ROOT, Address
 from tests.support.certificates import client_context, issue, write_like_certbot
 from tests.support.urls import urlopen
 
-LAST_RELEASE = "a4489ae"
+LAST_RELEASE = "5813b07"
 HTTPS_SETTINGS = '[lb.https]\ncertificates = "/etc/letsencrypt/live"\nlisten = [":8443"]\nredirect = false\n'
 _NAME = "shop.example.com"
 _HEADER = "X-Custom-Template"

@@ -81,7 +81,7 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
         site.environment["IMAGE_PREFIX"] = released
         site.up(web=3)
         eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
-        assert versions(site) == {"0.5.0"}
+        assert versions(site) == {"0.6.0"}
         site.environment["IMAGE_PREFIX"] = images.prefix
         for service in order:
             upgrades[service](site, images)

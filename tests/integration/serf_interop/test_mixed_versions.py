@@ -8,9 +8,10 @@ from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
 from tests.support.waiting import eventually
 
-LAST_RELEASE = "a4489ae"
+LAST_RELEASE = "5813b07"
 EARLIER_RELEASES = [
-    pytest.param(commit, marks=pytest.mark.soak) for commit in ("2a400aa", "e1f79a6", "db27e75", "6cbb2d8")
+    pytest.param(commit, marks=pytest.mark.soak)
+    for commit in ("2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae")
 ]
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
