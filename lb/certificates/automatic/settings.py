@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
+_LETS_ENCRYPT_URL = re.compile(r"https://[^/]*\.letsencrypt\.org\.?[:/]", re.IGNORECASE)
 _EMAIL = re.compile(r"(?=.{3,254}\Z)[A-Za-z0-9._+'=-]+@[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)+")
 _DIRECTORY_URL = re.compile(r"https://[A-Za-z0-9\[][A-Za-z0-9.:\[\]_-]{0,260}(/[!-~]{0,700})?")
 _DNS_NAME = re.compile(r"(?=.{1,253}\Z)([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?\.)+[a-z][a-z0-9-]{0,62}")
@@ -74,8 +75,8 @@ def parse_eab_key_file(value: str) -> str:
 def email_warning(settings: AcmeSettings) -> str | None:
     """Return a warning if the contact address is an example, or Let's Encrypt is used and rejects it."""
     domain = settings.email.partition("@")[2].lower()
-    is_public = _is_public(domain) and not domain.endswith(_RESERVED_SUFFIXES)
-    is_lets_encrypt = ".api.letsencrypt.org/" in settings.directory_url
+    is_public = not why_not_ordered(domain, LETS_ENCRYPT) and not domain.endswith(_RESERVED_SUFFIXES)
+    is_lets_encrypt = bool(_LETS_ENCRYPT_URL.match(settings.directory_url))
     if domain in _EXAMPLE_DOMAINS or (is_lets_encrypt and not is_public):
         return (
             f"acme_email {settings.email}: Let's Encrypt rejects addresses at {domain}: use your own address"
@@ -84,10 +85,22 @@ def email_warning(settings: AcmeSettings) -> str | None:
 
 
 def public_hosts(routes: Iterable[str]) -> tuple[str, ...]:
-    """Return the hosts of `routes` in alphabetical order, without wildcards, addresses and local names."""
+    """Return the hosts of `routes` for which Let's Encrypt may issue certificates."""
+    return orderable_hosts(routes, LETS_ENCRYPT)
+
+
+def orderable_hosts(routes: Iterable[str], directory_url: str) -> tuple[str, ...]:
+    """Return the hosts of `routes` for which the authority may issue certificates, in alphabetical order."""
     hosts = {route.partition("/")[0] for route in routes}
-    return tuple(sorted(filter(_is_public, hosts)))
+    return tuple(sorted(host for host in hosts if not why_not_ordered(host, directory_url)))
 
 
-def _is_public(name: str) -> bool:
-    return bool(_DNS_NAME.fullmatch(name)) and not name.endswith(_LOCAL_SUFFIXES)
+def why_not_ordered(host: str, directory_url: str) -> str | None:
+    """Return why no certificate for `host` is ordered from the authority at `directory_url`, or None."""
+    if host.startswith("*"):
+        return "a wildcard is not ordered, because it needs a DNS challenge: use certbot or lego"
+    if not _DNS_NAME.fullmatch(host):
+        return "only full DNS names such as shop.example.com are ordered: add your own certificate"
+    if host.endswith(_LOCAL_SUFFIXES) and _LETS_ENCRYPT_URL.match(directory_url):
+        return "Let's Encrypt rejects local names: add your own certificate, or set acme_directory"
+    return None
