@@ -18,7 +18,8 @@ from tempfile import NamedTemporaryFile, TemporaryDirectory
 
 from benchmarks.comparison.proc import cpu_seconds
 from lb.haproxy.config.wait_for_server import with_installed_script
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import Backend, Plan, Server
 from tests.support.real_haproxy import HOST, free_port
 from tests.support.waiting import accepts_connections, eventually

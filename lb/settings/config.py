@@ -24,8 +24,9 @@ from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_text
 from lb.haproxy.render.binds import has_tls
 from lb.haproxy.render.https import HttpsSettings, canonical_network
-from lb.haproxy.render.renderer import Frontend, RenderConfig, with_routes
+from lb.haproxy.render.render_config import Frontend, RenderConfig, with_routes
 from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_routes
+from lb.haproxy.render.table_key import Key, keys_of
 from lb.haproxy.render.tables import parse_backend_tables, parse_haproxy_table, parse_https_table
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
@@ -45,11 +46,6 @@ MASTER_SOCKETS = (Path("/run/haproxy/master.sock"), DEBIAN_MASTER_SOCKET)
 
 
 BACKENDS = Implied(("web",))
-TEMPLATE_SETTINGS = (
-    *("health_check", "health_check_interval", "error_page_503", "wait_for_server"),
-    *("proxy_protocol_from", "trusted_proxies", "stats_auth"),
-)
-"""The settings in ``[lb]`` that a template gets under the same name."""
 _JINJA = re.compile(
     rb"\{\{|\{%[-+]?\s*(if|for|set|macro|include|import|from|block|extends|raw|with|call|filter)\b"
 )
@@ -450,6 +446,12 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
         return https.listen if (https := self.effective_https) else ()
 
     @property
+    def template_settings(self) -> dict[str, Key]:
+        """The settings in ``[lb]`` that are set, and that a template gets under the same name."""
+        keys = keys_of(RenderConfig).items()
+        return {name: key for name, key in keys if not key.is_derived and getattr(self, name, None)}
+
+    @property
     def render(self) -> RenderConfig:
         """The values for the template. The default is a single frontend that uses the first HTTP backend."""
         sockets, routes = self.sockets, parse_routes(self.routes, self.backends)
@@ -459,7 +461,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
             "directory": str(self.target.parent),
             "frontends": self._frontends(),
         }
-        changes |= {key: value for key in TEMPLATE_SETTINGS if (value := getattr(self, key))}
+        changes |= {name: getattr(self, name) for name in self.template_settings}
         if self.health_check_interval:  # an explicit interval also applies to servers that are DOWN
             changes["written_keys"] = (*self.haproxy.written_keys, "health_check_interval")
         if self.stats_bind is not None:

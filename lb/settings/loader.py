@@ -32,15 +32,17 @@ from gossip.settings.source import (
     table_source,
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
-from lb.haproxy.render.renderer import (
+from lb.haproxy.render.render_config import (
     MAX_SOCKET_PATH,
     STRICT_KEYWORD,
     STRICT_REASON,
     Frontend,
+    RenderConfig,
     check_backends,
 )
 from lb.haproxy.render.routes import ALL, backends_of
-from lb.settings.config import TEMPLATE_SETTINGS, LbConfig
+from lb.haproxy.render.table_key import keys_of
+from lb.settings.config import LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
 from lb.settings.stop_timeout import IMAGE_STOP_TIMEOUT
 from lb.settings.table_variables import (
@@ -53,10 +55,7 @@ from lb.settings.table_variables import (
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
-RENDER_ONLY = (
-    *("admin_socket", "state_file", "directory", "routes", "backend", "https"),
-    *(key for key in TEMPLATE_SETTINGS if key != "health_check"),
-)
+RENDER_ONLY = tuple(name for name, key in keys_of(RenderConfig).items() if not key.help)
 _OBSOLETE = {
     "arrive_calm": "arrive_quiet sets the time between server changes",
     "join_wait": "after a restart, a server stays until HAProxy reports it DOWN",
@@ -316,7 +315,7 @@ def _read_file(path: Path) -> tuple[Source, Source]:
     source = table_source(LbConfig, path, table, TABLE)
     haproxy = source.values.get("haproxy")
     for key in RENDER_ONLY:
-        if isinstance(haproxy, dict) and key in haproxy:
+        if isinstance(haproxy, dict) and key in haproxy and key != "written_keys":
             raise ConfigError(f"{path}: set {key} in [lb], not in [lb.haproxy]")
     return table_source(AgentConfig, path, content), source
 
@@ -361,7 +360,8 @@ def _check_tcp_services(config: LbConfig) -> None:
                 f"backend {name} gets HTTP requests from a route or a frontend, but tcp_listen makes it a "
                 "TCP service: use two backends"
             )
-    for key in ("listen", "https_listen", "health_check", "error_page_503", "proxy_protocol_from"):
+    need_http = (name for name, key in config.template_settings.items() if key.needs_http)
+    for key in ("listen", "https_listen", *need_http):
         if getattr(config, key) and not config.http_backends:
             raise ConfigError(
                 f"{key.replace('https_listen', '[lb.https]')} needs an HTTP backend, but all backends are "

@@ -18,18 +18,15 @@ from msgspec import Struct
 from gossip.errors import ConfigError
 from gossip.settings.conversion import convert, is_unset
 from gossip.settings.lenient import bare
-from gossip.settings.setting import Declared, Setting, settings_of
+from gossip.settings.setting import Declared, settings_of
 from gossip.settings.source import Source
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.table_key import keys_of
 from lb.settings.config import LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX
 
-FILE_ONLY = ("frontends", "global_lines", "defaults_lines", "lines")
-"""The keys without a variable. No separator can split their entries, which contain commas and spaces."""
-_DERIVED = ("directory", "written_keys")
-"""The fields of `RenderConfig` that are not settings."""
 _BACKEND_PREFIX = f"{ENVIRONMENT_PREFIX}BACKEND_"
 
 
@@ -38,21 +35,17 @@ class TableKey(NamedTuple):
 
     path: tuple[str, ...]
     item: Declared
+    is_file_only: bool
 
     @property
     def variable(self) -> str:
         """The name of the environment variable."""
         return ENVIRONMENT_PREFIX + self.item.name.upper()
 
-    @property
-    def is_file_only(self) -> bool:
-        """Whether the key cannot be set by its variable."""
-        return self.path[-1] in FILE_ONLY
-
 
 def table_keys(backends: Iterable[str]) -> list[TableKey]:
     """Return the keys of all tables, for a site with `backends`. A key that ``[lb]`` also has is left out."""
-    taken = {*settings_of(LbConfig), *_DERIVED}
+    taken = settings_of(LbConfig)
     keys = [key for key in _keys_of(RenderConfig, ("haproxy",), "") if key.item.name not in taken]
     keys += _keys_of(HttpsSettings, ("https",), "https_")
     for name in backends:
@@ -65,9 +58,10 @@ def _as_variable(text: str) -> str:
 
 
 def _keys_of(kind: type[Struct], table: tuple[str, ...], prefix: str) -> Iterator[TableKey]:
-    for key, value_type in _value_types(kind).items():
-        item = Declared(prefix + key, value_type, None, Setting("", warns_on_typo=True))
-        yield TableKey((*table, key), item)
+    for name, key in keys_of(kind).items():
+        if key.help:
+            item = Declared(prefix + name, _value_types(kind)[name], None, key)
+            yield TableKey((*table, name), item, key.is_file_only)
 
 
 @cache

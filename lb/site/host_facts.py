@@ -36,7 +36,8 @@ from lb.haproxy.render.backend_rules import HTTPS_HEADER, check_request
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
 from lb.haproxy.render.check_headers import keep_working_headers
-from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import HostFacts, Renderer
 from lb.haproxy.render.routes import routed_hosts
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import read_carried, with_carried

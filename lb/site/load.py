@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
+from gossip.settings.setting import settings_of
 from lb.certificates.automatic.settings import public_hosts
 from lb.certificates.service import CertificateService
 from lb.certificates.settings import CertificateSettings
@@ -26,7 +27,9 @@ from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.inspection import environment, files_read_by
 from lb.haproxy.render.https import redirects_in
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import ConfigRenderer
+from lb.haproxy.render.table_key import Key, changed_keys_of, keys_of
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import rejection_message
 from lb.policy.plan import PlanConfig, make_plan
@@ -35,9 +38,6 @@ from lb.settings.config import LbConfig
 from lb.site.host_facts import make_renderer
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from lb.site.model import Site, https_of
-
-_USED_WITH_ANY_FILE = ("retry_non_idempotent",)
-"""The keys of ``[lb.haproxy]`` that need no warning with a user-managed file."""
 
 
 def prepare_site(
@@ -165,18 +165,9 @@ def _user_config_renderer(
 ) -> tuple[ManagedBlockRenderer, tuple[str, ...]]:
     """Return the renderer for the operator's haproxy.cfg, and a warning for each setting that it ignores."""
     path = config.template or config.config_path
-    flags = {
-        "--listen": config.listen,
-        "--route": config.routes,
-        "--stats-bind": config.stats_bind,
-        "--health-check": config.health_check,
-        "--trusted-proxy": config.trusted_proxies,
-        **{
-            key: getattr(config, key)
-            for key in ("health_check_interval", "error_page_503", "proxy_protocol_from")
-        },
-    }
-    if ignored := [flag for flag, value in flags.items() if value]:
+    names = [name for name in ("listen", "routes") if getattr(config, name)]
+    names += [name for name in _ignored(config.template_settings) if name != "stats_auth"]
+    if ignored := [settings_of(LbConfig)[name].setting.flag or name for name in names]:
         kind = "flag" if ignored[0].startswith("--") else "setting"
         raise ConfigError(
             f"{ignored[0]} has no effect on {path}: write it into that file, and leave out the {kind}"
@@ -185,7 +176,9 @@ def _user_config_renderer(
         raise ConfigError(f"acme_email has no effect on {path}: remove the setting, and use certbot or lego")
     if config.https.certificates:
         raise ConfigError(f"[lb.https] has no effect on {path}: write the bind line into that file instead")
-    tables = [f"[lb.backend.{name}]" for name, table in config.backend.items() if table.affects_haproxy]
+    tables = [
+        f"[lb.backend.{name}]" for name, own in config.backend.items() if _ignored(changed_keys_of(own))
+    ]
     if tables:
         raise ConfigError(
             f"{tables[0]} has no effect on {path}, except for max_unavailable, eject and wait_for_server: "
@@ -202,13 +195,16 @@ def _user_config_renderer(
         )
     except ConfigError as error:
         raise ConfigError(f"cannot add servers to {path}: {error}") from error
-    unused = [
-        f"{key} in [lb.haproxy]" for key in config.haproxy.written_keys if key not in _USED_WITH_ANY_FILE
-    ]
+    written = {name: keys_of(RenderConfig)[name] for name in config.haproxy.written_keys}
+    unused = [f"{name} in [lb.haproxy]" for name in _ignored(written)]
     unused += ["stats_auth"] if config.stats_auth else []
     return renderer, tuple(
         f"{setting} has no effect on {path}: write it into that file" for setting in unused
     )
+
+
+def _ignored(keys: Mapping[str, Key]) -> list[str]:
+    return [name for name, key in keys.items() if not key.has_effect(name, template=None)]
 
 
 def choose_mode(

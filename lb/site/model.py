@@ -124,7 +124,7 @@ class Site(Struct, frozen=True):
         render = renderer.config.effective
         yield from ("", "# In effect, including defaults and the values that a take-over imported:")
         for key, value in to_builtins(render).items():
-            is_shown = key not in (*RENDER_ONLY, "written_keys") and value is not None
+            is_shown = key not in RENDER_ONLY and value is not None
             if key == "close_spread_time" and not render.is_set(key):
                 yield f"# haproxy.{key} is not set"
             elif is_shown:

@@ -17,7 +17,7 @@ from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.files.edit_backup import compare
 from lb.haproxy.files.history import LOG_NAME, History
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.sync.freeze import Freeze
 from lb.haproxy.sync.restore import listed_registrations
 from lb.haproxy.sync.runtime_or_reload import find_change

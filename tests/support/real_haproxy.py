@@ -19,7 +19,8 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from tests.support.isolation import free_block
 from tests.support.waiting import TIMEOUT, eventually_async

@@ -1,7 +1,7 @@
 """Generate docs/reference/settings.md from the setting declarations. With --check, only compare."""
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec import Struct
@@ -11,12 +11,11 @@ from gossip.agent.config.sources import ENVIRONMENT_PREFIX as AGENT_PREFIX
 from gossip.settings.setting import Declared, Serf, Words, settings_of
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
-from lb.haproxy.render.renderer import Frontend, RenderConfig
+from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.settings.config import LbConfig
 from lb.settings.loader import ENVIRONMENT_PREFIX as LB_PREFIX
 from lb.settings.table_variables import table_keys
 from tests.tools.reference_text import markdown, range_sentence, table
-from tests.tools.table_keys_reference import BACKEND, FRONTEND, HAPROXY, HTTPS, About
 
 PATH = Path(__file__).parents[2] / "docs" / "reference" / "settings.md"
 PAGE = """\
@@ -114,14 +113,14 @@ HEADINGS = ("setting", "default", "meaning")
 def reference() -> str:
     """Return the whole page."""
     agent = [(*_row(item, AGENT_PREFIX), _serf(item)) for item in _listed(AgentConfig)]
-    frontend = [_table_row(Frontend(), key, "", FRONTEND[key]) for key in Frontend.__struct_fields__]
+    frontend = [_table_row(Frontend(), key, "") for key in Frontend.__struct_fields__]
     return PAGE.format(
         agent=table((*HEADINGS, "Serf"), agent),
         balancer=table(HEADINGS, [_row(item, LB_PREFIX) for item in _listed(LbConfig)]),
-        haproxy=_table_below_lb("haproxy", RenderConfig(), HAPROXY),
+        haproxy=_table_below_lb("haproxy", RenderConfig()),
         frontend=table(HEADINGS, frontend),
-        https=_table_below_lb("https", HttpsSettings(), HTTPS),
-        backend=_table_below_lb("backend", BackendSettings(), BACKEND),
+        https=_table_below_lb("https", HttpsSettings()),
+        backend=_table_below_lb("backend", BackendSettings()),
         without_effect=", ".join(_keys_without_effect()),
     )
 
@@ -170,18 +169,17 @@ def _serf(item: Declared) -> str:
     return {Serf.NOT: "", Serf.KEY: "key", Serf.FLAG: "both"}[item.setting.serf]
 
 
-def _table_below_lb(name: str, defaults: Struct, described: Mapping[str, About]) -> str:
+def _table_below_lb(name: str, defaults: Struct) -> str:
     keys = {key.path[-1]: key for key in table_keys(["NAME"]) if key.path[0] == name}
-    assert keys.keys() == described.keys(), f"describe exactly the keys of [lb.{name}]: {list(keys)}"
     rows = [
-        _table_row(defaults, field, "" if key.is_file_only else key.variable, described[field])
-        for field, key in keys.items()
+        _table_row(defaults, field, "" if key.is_file_only else key.variable) for field, key in keys.items()
     ]
     return table(HEADINGS, rows)
 
 
-def _table_row(defaults: Struct, key: str, variable: str, about: About) -> tuple[str, str, str]:
-    return _names(key, variable), about.default or _default(getattr(defaults, key)), about.meaning
+def _table_row(defaults: Struct, key: str, variable: str) -> tuple[str, str, str]:
+    about = settings_of(type(defaults))[key].setting
+    return _names(key, variable), about.default or _default(getattr(defaults, key)), about.help
 
 
 def _default(value: object) -> str:

@@ -1,25 +1,29 @@
 """The settings of one backend: the table ``[lb.backend.NAME]``."""
 
 import re
+from functools import partial
+from typing import Annotated
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gossip.drain.turns import parse_max_unavailable
 from gossip.errors import ConfigError
+from lb.haproxy.render.table_key import Key, changed_keys_of, check_values
 from lb.haproxy.render.values import (
     check_balance,
-    check_bind,
+    check_binds,
     check_duration,
     check_health_check,
     check_interval,
     check_lines,
-    check_name,
+    check_optional_name,
     check_page_path,
     wait_seconds,
 )
 
-TIMEOUTS = ("connect", "server", "tunnel", "check")
+_IN_LB, _IN_HAPROXY = "as in `[lb]`", "as in `[lb.haproxy]`"
+_timeout = partial(Key, default=_IN_HAPROXY, check=check_duration, printed_by="backend.timeouts")
+_http_rule = partial(Key, needs_http=True, printed_by="backend.rules")
 _HOST_HEADER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}(:[0-9]{1,5})?")
 
 
@@ -30,45 +34,101 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
-    health_check: str | None = None  # "" checks only that the port is open
-    health_check_host: str | None = None  # by default the host of the backend's route; "" sends no Host
-    health_check_https: bool | None = None  # by default whether clients reach the backend over HTTPS
-    health_check_interval: str | None = None
-    tcp_listen: tuple[str, ...] | None = None  # makes the backend a TCP service on these addresses
-    maintenance: bool = False
-    maintenance_page: str | None = None  # the path of a file
-    balance: str | None = None
-    sticky_cookie: str | None = None  # "" turns session persistence off
-    timeout_connect: str | None = None
-    timeout_server: str | None = None
-    timeout_tunnel: str | None = None
-    timeout_check: str | None = None
-    wait_for_server: str | None = None
-    lines: tuple[str, ...] = ()
-    max_unavailable: int | str | None = None
-    eject: bool | None = None  # whether a failing server is ejected; off by default
+    health_check: Annotated[
+        str | None,
+        Key(
+            'Path, or method and path. Status 2xx or 3xx passes. `""` checks only that the port is open.',
+            default=_IN_LB,
+            check=check_health_check,
+        ),
+    ] = None
+    health_check_host: Annotated[
+        str | None,
+        Key(
+            '`Host` header of the health check. `""` sends none.',
+            default="the backend's first routed host without a wildcard, preferring routes without a path",
+            is_derived=True,
+        ),
+    ] = None
+    health_check_https: Annotated[
+        bool | None,
+        Key(
+            "Send `X-Forwarded-Proto: https` in the health check. Set it if another proxy terminates TLS.",
+            default="yes, if the backend is served over HTTPS",
+            is_derived=True,
+        ),
+    ] = None
+    health_check_interval: Annotated[
+        str | None, Key("Time between two health checks.", default=_IN_LB, check=check_interval)
+    ] = None
+    tcp_listen: Annotated[
+        tuple[str, ...] | None,
+        Key(
+            "Makes the backend a [TCP service](../howto/haproxy.md#serve-a-tcp-service) on these addresses.",
+            check=check_binds,
+            printed_by="tcp_services",
+        ),
+    ] = None
+    maintenance: Annotated[
+        bool, _http_rule("Answer every request with status 503 and the maintenance page.")
+    ] = False
+    maintenance_page: Annotated[
+        str | None,
+        _http_rule(
+            "Absolute path of that page.",
+            default="`error_page_503`, or a built-in page",
+            check=check_page_path,
+        ),
+    ] = None
+    balance: Annotated[
+        str | None, Key("Load balancing algorithm.", default=_IN_HAPROXY, check=check_balance)
+    ] = None
+    sticky_cookie: Annotated[
+        str | None,
+        _http_rule(
+            'Cookie for sticky sessions. `""` turns them off.', default=_IN_HAPROXY, check=check_optional_name
+        ),
+    ] = None
+    timeout_connect: Annotated[str | None, _timeout("Timeout for each connection attempt.")] = None
+    timeout_server: Annotated[str | None, _timeout("Timeout for an inactive server.")] = None
+    timeout_tunnel: Annotated[str | None, _timeout("Timeout for idle WebSockets and TCP connections.")] = None
+    timeout_check: Annotated[str | None, _timeout("Timeout for a health check.")] = None
+    wait_for_server: Annotated[
+        str | None,
+        Key(
+            "How long [requests wait](../howto/wait-for-server.md): up to `10m`, or `off`.",
+            default=_IN_LB,
+            needs_http=True,
+            works_in_any_file=True,
+        ),
+    ] = None
+    lines: Annotated[
+        tuple[str, ...], Key("Lines to add to the backend's section.", check=check_lines, is_file_only=True)
+    ] = ()
+    max_unavailable: Annotated[
+        int | str | None,
+        Key("How many hosts may deploy or be ejected at once.", default=_IN_LB, works_in_any_file=True),
+    ] = None
+    eject: Annotated[
+        bool | None,
+        Key(
+            "[Eject](failures.md#a-failing-server-is-ejected) a failing HTTP server.",
+            default="no",
+            needs_http=True,
+            works_in_any_file=True,
+        ),
+    ] = None
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
-        check_health_check(self.health_check or "")
+        check_values(self)
         if self.health_check_host and not _HOST_HEADER.fullmatch(self.health_check_host):
             raise ConfigError(
                 f"health_check_host {self.health_check_host!a:.80}: write it like shop.example.com"
             )
-        if self.health_check_interval is not None:
-            check_interval(self.health_check_interval)
-        if self.maintenance_page is not None:
-            check_page_path("maintenance_page", self.maintenance_page)
         if self.is_tcp:
             self._check_tcp_service()
-        if self.balance is not None:
-            check_balance(self.balance)
-        if self.sticky_cookie:
-            check_name("sticky_cookie", self.sticky_cookie)
-        for name, value in self.timeouts.items():
-            check_duration(f"timeout_{name}", value)
         wait_seconds(self.wait_for_server or "")
-        check_lines("lines", self.lines)
         if self.max_unavailable is not None:
             try:
                 max_unavailable_text(self.max_unavailable)
@@ -76,12 +136,10 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
                 raise ConfigError(f"max_unavailable: {error}") from None
 
     def _check_tcp_service(self) -> None:
-        for bind in self.tcp_listen or ():
-            check_bind("tcp_listen", bind)
-        for key in ("sticky_cookie", "maintenance", "maintenance_page", "eject", "wait_for_server"):
-            if getattr(self, key):
+        for name, key in changed_keys_of(self).items():
+            if key.needs_http and getattr(self, name):
                 raise ConfigError(
-                    f"{key} needs HTTP, but tcp_listen makes this a TCP service: remove one of them"
+                    f"{name} needs HTTP, but tcp_listen makes this a TCP service: remove one of them"
                 )
         if self.timeout_server is not None:
             raise ConfigError("timeout_server has no effect on a TCP service: set timeout_tunnel")
@@ -101,17 +159,8 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     @property
     def timeouts(self) -> dict[str, str]:
         """The timeouts that are set, by HAProxy's name for them."""
-        return {name: value for name in TIMEOUTS if (value := getattr(self, f"timeout_{name}")) is not None}
-
-    @property
-    def for_haproxy(self) -> "BackendSettings":
-        """The settings that only a generated haproxy.cfg can have. The others work with any file."""
-        return replace(self, max_unavailable=None, eject=None, wait_for_server=None)
-
-    @property
-    def affects_haproxy(self) -> bool:
-        """Whether any of the settings needs a generated haproxy.cfg."""
-        return self.for_haproxy != BackendSettings()
+        keys = (key for key in changed_keys_of(self) if key.startswith("timeout_"))
+        return {key.removeprefix("timeout_"): getattr(self, key) for key in keys}
 
 
 def max_unavailable_text(value: object) -> str:

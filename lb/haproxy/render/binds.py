@@ -13,7 +13,7 @@ _SINGLE_SOCKET_OPTIONS = frozenset(("id", "name", "namespace", "guid-prefix"))
 
 
 def listener_of(bind: str) -> Listener:
-    """Return the address of `bind`, which has passed `lb.haproxy.render.values.check_bind`."""
+    """Return the address of `bind`, which has passed `lb.haproxy.render.values.check_binds`."""
     return next(parse_listener(bind.partition(" ")[0]))
 
 

@@ -7,6 +7,7 @@ the certificates and the ACME account. `lb.certificates.service` finds those.
 import re
 from collections.abc import Iterable, Iterator
 from ipaddress import ip_network
+from typing import Annotated
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -16,7 +17,8 @@ from gossip.settings.setting import Implied
 from gossip.text.host_port import MAX_PORT
 from lb.certificates.published import Redirects
 from lb.haproxy.render.routes import REQUEST_HOST
-from lb.haproxy.render.values import acl_lines, check_bind, check_path
+from lb.haproxy.render.table_key import Key, check_values
+from lb.haproxy.render.values import acl_lines, check_binds, check_path
 
 HTTPS_PORT = 443
 IMAGE_HTTPS_PORT = 8443
@@ -49,15 +51,43 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
-    certificates: str = ""  # a directory
-    listen: tuple[str, ...] = _DEFAULT_LISTEN
-    redirect: bool = True  # from HTTP to HTTPS
-    redirect_port: int | None = None  # by default the port of the first address in `listen`
-    acme_account: str = ""  # a key file; by default the account next to `certificates`
-    acme_thumbprint: str = ""
-    hsts_max_age: str = ""  # such as "365d"; "0s" makes browsers forget the policy
-    hsts_include_subdomains: bool = False
-    retired_hosts: tuple[str, ...] = ()  # their certificates are not kept when the files are gone
+    certificates: Annotated[str, Key("Absolute path of a directory with your own certificates and keys.")] = (
+        ""
+    )
+    listen: Annotated[
+        tuple[str, ...],
+        Key(
+            "Addresses on which HAProxy accepts HTTPS. With `acme_email`, the HAProxy image listens on "
+            "`:8443` and redirects to port 443.",
+            check=check_binds,
+        ),
+    ] = _DEFAULT_LISTEN
+    redirect: Annotated[bool, Key("Redirect HTTP to HTTPS for hosts that have a certificate.")] = True
+    redirect_port: Annotated[
+        int | None,
+        Key(
+            "Port in that redirect. Set it if a container's port is published under another number.",
+            default="the first port in `listen`",
+        ),
+    ] = None
+    acme_account: Annotated[
+        str,
+        Key(
+            "Key file of the ACME account whose HTTP-01 challenges HAProxy answers.",
+            default="the oldest account next to `certificates`, with staging accounts last",
+        ),
+    ] = ""
+    acme_thumbprint: Annotated[str, Key("Thumbprint of that account, instead of `acme_account`.")] = ""
+    hsts_max_age: Annotated[
+        str,
+        Key(
+            "Send `Strict-Transport-Security` with this lifetime, such as `365d`. `0s` withdraws the policy."
+        ),
+    ] = ""
+    hsts_include_subdomains: Annotated[bool, Key("Extend that policy to all subdomains.")] = False
+    retired_hosts: Annotated[
+        tuple[str, ...], Key("Host names whose certificate is no longer served once its file is gone.")
+    ] = ()
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -66,8 +96,7 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 raise ConfigError(f"{field} {path!a:.80}: use an absolute path")
         if not self.listen:
             raise ConfigError('listen is empty: write it like [":443"]')
-        for address in self.listen:
-            check_bind("listen", address)
+        check_values(self)
         if self.redirect_port is not None and not 1 <= self.redirect_port <= MAX_PORT:
             raise ConfigError(f"redirect_port: use a port from 1 to {MAX_PORT}")
         if self.hsts_max_age and not _HSTS_MAX_AGE.fullmatch(self.hsts_max_age):
@@ -261,7 +290,7 @@ def canonical_network(text: str) -> str:
         raise ValueError(f"{text!a:.60} is not an address or a network: write it like 10.0.0.0/8") from None
 
 
-def check_trusted_proxies(networks: tuple[str, ...], setting: str = "trusted_proxies") -> None:
+def check_networks(setting: str, networks: tuple[str, ...]) -> None:
     """Check that each of `networks` is an IP address or a network. An error names `setting`.
 
     Raises:

@@ -36,7 +36,7 @@ from lb.haproxy.config.parser import (
 )
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.haproxy.render.verify_output import inspect
 from lb.haproxy.render.waiting import DEFAULTS_LINES, Waiting, listener_section, plan_waiting

@@ -6,7 +6,7 @@ from gossip.settings.conversion import convert_table
 from gossip.settings.lenient import bare
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 
 
 def parse_backend_tables(value: object) -> dict[str, BackendSettings]:

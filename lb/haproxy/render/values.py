@@ -45,14 +45,12 @@ def check_duration(field: str, value: str) -> None:
         raise ConfigError(f"{field} {value!r}: write it like 500ms, 30s or 5m")
 
 
-def check_interval(value: str) -> None:
+def check_interval(field: str, value: str) -> None:
     """Check that `value` is a time between two health checks that is neither a flood nor a long outage."""
-    check_duration("health_check_interval", value)
+    check_duration(field, value)
     seconds, least, most = (seconds_of(text) or 0 for text in (value, MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL))
     if not least <= seconds <= most:
-        raise ConfigError(
-            f"health_check_interval {value!r}: use from {MIN_CHECK_INTERVAL} to {MAX_CHECK_INTERVAL}"
-        )
+        raise ConfigError(f"{field} {value!r}: use from {MIN_CHECK_INTERVAL} to {MAX_CHECK_INTERVAL}")
 
 
 def wait_seconds(value: str) -> float:
@@ -79,6 +77,12 @@ def check_name(field: str, value: str) -> None:
         raise ConfigError(f"{field} {value!r}: use 1-63 letters, digits, '_', '.' or '-'")
 
 
+def check_optional_name(field: str, value: str) -> None:
+    """Check that `value` is empty or a name."""
+    if value:
+        check_name(field, value)
+
+
 def check_path(field: str, path: str, limit: int) -> None:
     """Check that `path` is absolute, has no special characters and is at most `limit` characters long."""
     if len(path) > limit or not _PATH.fullmatch(path):
@@ -87,16 +91,16 @@ def check_path(field: str, path: str, limit: int) -> None:
         )
 
 
-def check_balance(value: str) -> None:
+def check_balance(field: str, value: str) -> None:
     """Check that `value` is a supported load balancing algorithm."""
     if value not in BALANCE:
-        raise ConfigError(f"balance {value!r}: use one of {', '.join(BALANCE)}")
+        raise ConfigError(f"{field} {value!r}: use one of {', '.join(BALANCE)}")
 
 
-def check_health_check(value: str) -> None:
+def check_health_check(field: str, value: str) -> None:
     """Check that `value` is empty, a path, or a method and a path."""
     if value and not _HEALTH_CHECK.fullmatch(value):
-        raise ConfigError(f"health_check {value!a:.80}: write it like '/healthz' or 'GET /healthz'")
+        raise ConfigError(f"{field} {value!a:.80}: write it like '/healthz' or 'GET /healthz'")
 
 
 def with_method(health_check: str) -> str:
@@ -129,14 +133,15 @@ def is_bind(text: str) -> bool:
     return found is not None and parse_port(found[3]) is not None and _is_host(found[1] or found[2])
 
 
-def check_bind(field: str, bind: str) -> None:
-    """Check that `bind` is an address to listen on, optionally followed by options of HAProxy's ``bind``."""
-    address, _, options = bind.partition(" ")
-    if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
-        raise ConfigError(
-            f"{field} {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, optionally "
-            "followed by HAProxy bind options"
-        )
+def check_binds(field: str, binds: Iterable[str]) -> None:
+    """Check that `binds` are addresses to listen on, optionally followed by options of HAProxy's ``bind``."""
+    for bind in binds:
+        address, _, options = bind.partition(" ")
+        if not is_bind(address) or UNPRINTABLE.search(options) or "#" in options:
+            raise ConfigError(
+                f"{field} {bind!r:.80}: write it like *:80, 127.0.0.1:8080 or [::]:80, optionally "
+                "followed by HAProxy bind options"
+            )
 
 
 def acl_lines(start: str, patterns: Iterable[str]) -> Iterator[str]:

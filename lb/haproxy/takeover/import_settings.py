@@ -17,8 +17,9 @@ from msgspec import Struct
 
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
-from lb.haproxy.render.renderer import STRICT_KEYWORD, STRICT_REASON
+from lb.haproxy.render.render_config import STRICT_KEYWORD, STRICT_REASON, RenderConfig
 from lb.haproxy.render.resilience_defaults import OPTIONS
+from lb.haproxy.render.table_key import keys_of
 from lb.haproxy.render.values import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.policy.validation import is_safe_name
 
@@ -70,11 +71,12 @@ _REFERENCE_KEYWORDS = (
 _REFERENCE = re.compile(r"(?:ring@|backend@|\()([A-Za-z0-9_.:-]+)")
 """Matches a section name inside a token, as in `log ring@buffer` or `nbsrv(app)`."""
 MAX_CARRIED_TEXT = 1024 * 1024
-_TIMEOUTS = ("connect", "client", "server", "check", "http-request", "http-keep-alive")
-
-
-SETTINGS = ("user", "group", "hard_stop_after", *(f"timeout_{name.replace('-', '_')}" for name in _TIMEOUTS))
-"""Settings of the template that a take-over may set."""
+SETTINGS = {
+    name: name.replace("_", "-").replace("timeout-", "timeout ")
+    for name, key in keys_of(RenderConfig).items()
+    if key.is_imported
+}
+"""The settings of the template that a take-over may set, each with the start of its line."""
 
 
 class Carried(Struct, frozen=True, kw_only=True):
@@ -198,7 +200,7 @@ def _classify_defaults(words: tuple[str, ...]) -> Mapping[str, str] | str:
     first, value = words[0], words[1] if len(words) > 1 else ""
     if first == "mode":
         return "the template's proxies are HTTP"
-    if first == "timeout" and value in _TIMEOUTS and len(words) == 3:
+    if first == "timeout" and f"timeout {value}" in SETTINGS.values() and len(words) == 3:
         duration = f"{words[2]}ms" if words[2].isdecimal() else words[2]
         if is_duration(duration):
             return {f"timeout_{value.replace('-', '_')}": duration}

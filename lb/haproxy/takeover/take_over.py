@@ -14,7 +14,8 @@ import msgspec
 from gossip.errors import ConfigError
 from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile
 from lb.haproxy.files.origin import read_from_disk
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.table_key import keys_of
 from lb.haproxy.takeover.import_settings import SETTINGS, Carried, ImportResult, Loss, import_settings
 from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
@@ -24,12 +25,8 @@ log = logging.getLogger("lb.deploy.take_over")
 CARRIED_NAME = ".lb.carried"
 BACKUP = "bak"
 MAX_LOGGED_LOSSES = 50
-_LINE_OF_SETTING = {
-    **{key: key.replace("_", "-").replace("timeout-", "timeout ") for key in (*SETTINGS, "timeout_tunnel")},
-    "log": "log",
-    "error_page_503": "errorfile 503",
-}
-"""The start of the line in haproxy.cfg that does the same as each setting."""
+_LINE_OF_SETTING = {name: key.replaces for name, key in keys_of(RenderConfig).items()} | SETTINGS
+"""The start of the line in haproxy.cfg that does the same as each setting, or ""."""
 
 
 def rejection_message(target: Path) -> str:
@@ -146,7 +143,7 @@ def with_carried(config: RenderConfig, carried: Carried) -> RenderConfig:
     changes["written_keys"] = (*config.written_keys, *changes)  # an imported value is not a default either
     # The template prints carried lines after its settings, and HAProxy uses the last occurrence. Drop the
     # lines that would override an explicit setting.
-    replaced = {start for key, start in _LINE_OF_SETTING.items() if config.is_set(key)}
+    replaced = {start for key, start in _LINE_OF_SETTING.items() if start and config.is_set(key)}
     global_lines = _without(carried.global_lines, replaced)
     if any(line.startswith("log ") for line in global_lines):
         changes["log"] = ""

@@ -14,7 +14,7 @@ import msgspec
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.settings.setting import Declared, settings_of
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.values import BALANCE, is_duration
 from lb.settings.config import LbConfig
 from lb.settings.loader import RENDER_ONLY

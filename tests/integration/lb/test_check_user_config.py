@@ -10,7 +10,7 @@ import pytest
 from lb.cli import run as gossip_lb
 from lb.haproxy.config.managed_block import locate_line
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from tests.integration.lb.check_harness import failures, haproxy
 from tests.integration.lb.user_config_harness import OWN
 from tests.support.real_haproxy import HOST, HAProxySite

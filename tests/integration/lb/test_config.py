@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.render.renderer import MAX_SOCKET_PATH
+from lb.haproxy.render.render_config import MAX_SOCKET_PATH
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
 from lb.site.host_facts import render_for_host, validator_of

@@ -12,7 +12,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import BLANK_DIGEST, configured_servers
 from lb.haproxy.process.descriptor_limit import check_descriptor_limit
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.sync.restore import listed_registrations
 from lb.haproxy.sync.runtime_or_reload import find_change
 from lb.haproxy.takeover.import_settings import import_settings

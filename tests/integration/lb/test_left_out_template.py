@@ -6,7 +6,8 @@ import trio
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import is_unedited_generated
-from lb.haproxy.render.renderer import Renderer, with_routes
+from lb.haproxy.render.render_config import with_routes
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.routes import Route
 from lb.policy.plan import make_plan
 from tests.integration.lb.run_harness import balancing, lb_config, prepare

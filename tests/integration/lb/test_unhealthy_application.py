@@ -10,7 +10,8 @@ import trio
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import ConfigRenderer, Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.unit.lb.render.sample_configs import DEFAULTS

@@ -11,7 +11,7 @@ from gossip.agent.config.sources import load_config, validate_config
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from gossip.text.toml_writer import toml_text
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
 

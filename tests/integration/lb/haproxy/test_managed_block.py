@@ -17,7 +17,7 @@ from lb.haproxy.config.managed_block import (
 )
 from lb.haproxy.config.parser import BLANK_DIGEST
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from tests.unit.lb.render.sample_configs import plan
 
 owned_lines = st.lists(st.binary(max_size=20).filter(lambda b: b"\n" not in b and b"gossip-lb:" not in b))

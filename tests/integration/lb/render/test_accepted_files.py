@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import MemberFact, PlanConfig, Registration, make_plan, plan_members
 from tests.unit.lb.render.hostile_text import NAMES
 from tests.unit.lb.render.sample_configs import DEFAULTS, ORDINARY, rendered

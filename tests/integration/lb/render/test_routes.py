@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from gossip.errors import ConfigError
 from gossip.serf.members import MemberStatus
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template, with_routes
+from lb.haproxy.render.render_config import RenderConfig, with_routes
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import parse_routes
 from lb.policy.plan import MemberFact, plan_members
 from lb.settings.loader import load_lb_config

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from lb.haproxy.config.parser import sections
-from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.values import MAX_CARRIED_LINES
 from lb.haproxy.takeover.import_settings import Carried, ImportResult, import_settings
 from lb.haproxy.takeover.take_over import with_carried

@@ -8,7 +8,8 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.files.origin import FileOrigin
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.sync.restore import RestoredServers, listed_registrations, restore_servers
 from lb.policy.plan import MemberFact, PlanConfig, Registration, plan_members
 

@@ -2,7 +2,7 @@
 
 from gossip.serf.members import MemberStatus
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.policy.plan import MemberFact, Plan, PlanConfig, plan_members
 
 DEFAULTS = """defaults

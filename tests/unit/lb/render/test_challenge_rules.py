@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 from gossip.errors import ConfigError
 from lb.certificates.published import Redirects
 from lb.haproxy.render.https import Https, HttpsSettings, is_https_line, redirects_in
-from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from tests.unit.lb.render.sample_configs import plan
 
 SETTINGS = HttpsSettings(certificates="/certificates")

@@ -7,7 +7,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.serf.members import MemberStatus
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.verify_output import inspect
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from tests.unit.lb.render.hostile_text import NAMES

@@ -4,7 +4,8 @@ import pytest
 
 from lb.haproxy.render.lint import FILE_ADVICE, SETTINGS_ADVICE, advise, health_check_note, rendered_backends
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer, default_template
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 

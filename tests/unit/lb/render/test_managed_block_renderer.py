@@ -10,7 +10,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from lb.haproxy.config.parser import DIGEST_VARIABLE, file_digest, find_digest, is_unedited_generated
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from lb.policy.plan import Plan, PlanConfig, Registration, make_plan
 from tests.unit.lb.render.sample_configs import ORDINARY, plan, rendered
 

@@ -8,7 +8,7 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.render.lint import advise, ring_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig
 from tests.unit.lb.render.sample_configs import plan
 
 BACKEND = "backend nodes\n    balance roundrobin\n"

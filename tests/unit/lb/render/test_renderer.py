@@ -2,7 +2,8 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BLANK_DIGEST, file_digest, find_digest
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.values import MAX_CARRIED_LINES, MAX_LINE
 from lb.policy.plan import PlanConfig, Registration, make_plan
 

@@ -6,7 +6,8 @@ from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
 from lb.settings.config import LbConfig

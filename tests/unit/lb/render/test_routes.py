@@ -7,7 +7,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.errors import ConfigError
-from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template, with_routes
+from lb.haproxy.render.render_config import RenderConfig, with_routes
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import (
     MAX_PATH,
     MAX_ROUTES,

@@ -20,11 +20,12 @@ from lb.haproxy.render.https import (
     MAX_TRUSTED_PROXIES,
     Https,
     HttpsSettings,
-    check_trusted_proxies,
+    check_networks,
     forwarding_rules,
     is_https_line,
 )
-from lb.haproxy.render.renderer import HostFacts, RenderConfig, Renderer, default_template
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import HostFacts, Renderer, default_template
 from lb.haproxy.render.tables import parse_haproxy_table
 from lb.haproxy.render.template_check import sample
 from lb.haproxy.takeover.import_settings import import_settings
@@ -272,7 +273,7 @@ def test_the_operators_own_forwardfor_is_not_repeated():
 )
 def test_invalid_trusted_proxies_are_rejected(networks, message):
     with pytest.raises(ConfigError, match=message):
-        check_trusted_proxies(networks)
+        check_networks("trusted_proxies", networks)
 
 
 def test_max_unavailable_must_be_a_number_or_a_text():

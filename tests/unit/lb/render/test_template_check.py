@@ -4,7 +4,8 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import configured_servers
-from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.template_check import HOSTS, check_template
 from lb.policy.plan import PlanConfig
 

@@ -1,6 +1,7 @@
 import pytest
 
-from lb.haproxy.render.renderer import RenderConfig, Renderer
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.verify_output import MAX_FILE_BYTES, MAX_FINDINGS, inspect
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
