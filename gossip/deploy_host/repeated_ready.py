@@ -11,7 +11,7 @@ import os
 import sys
 from zlib import crc32
 
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, FALLBACK_HOST, MAY_REJECT_HOST, PASSING, CheckRequest
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private
 from gossip.text.escape import one_line
 
@@ -75,13 +75,24 @@ def read_private(path: str) -> bytes:
 
 def _passes(address: str, port: int, paths: list[str], headers: dict[str, str]) -> bool:
     """Run the saved `gossip.deploy.ready.Probe` with these fields."""
+    endpoint = address, port
     for path in paths:
-        connection = _socket.socket(_socket.AF_INET6 if ":" in address else _socket.AF_INET)
-        try:
-            connection.settimeout(CONNECT_TIMEOUT)
-            connection.connect((address.encode(), port))  # a str would load the IDNA codec
-            if path and CheckRequest((address, port), path, headers).send(connection) not in PASSING:
-                return False
-        finally:
-            connection.close()
+        request = CheckRequest(endpoint, path, headers)
+        status = _status(endpoint, request if path else None)
+        if request.has_default_host and status in MAY_REJECT_HOST:
+            status = _status(endpoint, CheckRequest(endpoint, path, headers | FALLBACK_HOST))
+        if path and status not in PASSING:
+            return False
     return True
+
+
+def _status(endpoint: tuple[str, int], request: CheckRequest | None) -> int | None:
+    """Connect to `endpoint`, and return the status for `request` if there is one."""
+    address, port = endpoint
+    connection = _socket.socket(_socket.AF_INET6 if ":" in address else _socket.AF_INET)
+    try:
+        connection.settimeout(CONNECT_TIMEOUT)
+        connection.connect((address.encode(), port))  # a str would load the IDNA codec
+        return request.send(connection) if request else None
+    finally:
+        connection.close()

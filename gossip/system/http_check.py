@@ -11,6 +11,9 @@ CONNECT_TIMEOUT = 1.0
 RESPONSE_TIMEOUT = 3.0
 PASSING = range(200, 400)
 """The status codes with which a check passes. HAProxy accepts the same by default."""
+MAY_REJECT_HOST = range(400, 500)
+"""The status codes after which a check is repeated with `FALLBACK_HOST`. Django sends 400, and Rails 403."""
+FALLBACK_HOST = {"Host": "localhost"}
 MAX_HEAD_BYTES = 2**20
 READ_SIZE = 65536
 
@@ -25,6 +28,7 @@ class CheckRequest:
         host, _, path = location.partition("/")
         if host:
             self.headers["Host"] = host
+        self.has_default_host = self.headers["Host"] == host_port(*endpoint)
         self.path = f"/{path}?{query}" if query else f"/{path}"
 
     def send(self, connection: _socket.socket) -> int | None:
