@@ -31,6 +31,7 @@ from lb.api.queries import QueryHandlers
 from lb.certificates.published import CertificateSet
 from lb.certificates.service import CertificateService, Worker
 from lb.controller import Controller, DecisionTrigger
+from lb.daemon.container_start import ContainerStart
 from lb.daemon.current_site import CurrentSite
 from lb.daemon.fast_start import save_start
 from lb.daemon.reloads import Reloads, SettingsSource
@@ -68,8 +69,6 @@ from lb.state_files.directory import SwapError
 from lb.status.certificates import proxy_advice
 from lb.status.outcome import Outcomes
 from lb.status.reporter import StatusReporter, StatusSources
-
-log = logging.getLogger("lb")
 
 log = logging.getLogger("lb")
 
@@ -157,7 +156,14 @@ class ControlPlane:
         agent, core = self._agent, self._core
         if (running := await core.target.running.read_good()) is not None:
             self.drift.note(running)
-        drains = DrainResponder(agent, core.controller.policy, core.balancer, self._releases, self._blockers)
+        drains = DrainResponder(
+            agent,
+            core.controller.policy,
+           
+            core.balancer,
+            self._releases,
+            self._blockers,
+        )
         self._responder = drains
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._replication.run)
@@ -230,6 +236,8 @@ class Daemon:
         self._settings, self._digest = settings, source.digest
         self._control_plane: ControlPlane | None = None  # needs the agent
         self._origin: FileOrigin  # of the file that `prepare` has found
+        self._container_start = ContainerStart(target, controller)
+        self._awaits_verification = False
         self._haproxy_ready = trio.Event()  # HAProxy responds, or another process supervises it
 
     async def prepare(self) -> None:
@@ -244,7 +252,9 @@ class Daemon:
         start = start_of(config, self._digest) if config.start_haproxy and self._digest else None
         await trio.to_thread.run_sync(save_start, start, config.target)
         self._origin = restored.origin
-        self.current.begin(restored)
+        self._awaits_verification = self._container_start.is_pending and not config.start_haproxy
+        if not self._awaits_verification:
+            self.current.begin(restored)
         cached = await trio.to_thread.run_sync(read_peer_cache, config.peer_cache_file)
         self._reloads.extra_seeds = seeds(cached, restored.claims)
 
@@ -299,15 +309,20 @@ class Daemon:
         self._fallback.restore_original()
         self._applier.check_now()
 
-    async def supervise(self, _agent: Agent) -> None:
+    async def supervise(self, agent: Agent) -> None:
         """Keep HAProxy running, with ``--start-haproxy``. HAProxy continues when this task is cancelled."""
         config = self._settings.lb
         log.info("configuration file inspected", extra={"file": config.target, "origin": self._origin.value})
         if not config.start_haproxy:
-            if self._origin.is_first_start:
+            if self._awaits_verification:
+                self.current.begin(RestoredServers(self._origin, await self._container_start.verify(agent)))
+                self._awaits_verification = False
+                await self._haproxy.wait_ready()
+            elif self._origin.is_first_start:
                 # HAProxy could not start without the file. Any change during its start would need a reload.
                 await self._haproxy.wait_ready()
             self._haproxy_ready.set()
+            await self._container_start.follow()
             return
         await trio.to_thread.run_sync(self.current.site.mode.finish_start, self._core.target.changes)
         async with trio.open_nursery() as nursery:

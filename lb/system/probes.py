@@ -23,9 +23,11 @@ SocketAddress = tuple[str, int]
 """IP address and port."""
 
 
-async def find_accepting(addresses: Iterable[SocketAddress]) -> frozenset[SocketAddress]:
-    """Return the addresses that accept a connection in time. At most `MAX_CONNECTS` are probed."""
-    errors = await _probe_all(islice(addresses, MAX_CONNECTS), ACCEPT_TIMEOUT)
+async def find_accepting(
+    addresses: Iterable[SocketAddress], limit: int = MAX_CONNECTS
+) -> frozenset[SocketAddress]:
+    """Return the addresses that accept a connection in time. At most `limit` are probed."""
+    errors = await _probe_all(islice(addresses, limit), ACCEPT_TIMEOUT)
     return frozenset(address for address, error in errors.items() if error is None)
 
 

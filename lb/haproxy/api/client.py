@@ -35,6 +35,7 @@ from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parser import ServerAddress
 from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
 from lb.system.offload import offload
 
@@ -149,6 +150,14 @@ class HAProxy:
             # stale state, and HAProxy starts without the file.
             if self.sockets.state_file.exists():
                 self._empty_in_place()
+
+    def write_start_states(self, servers: Collection[ServerAddress], state: AdminState) -> None:
+        """Give `servers` the `state` at HAProxy's next start.
+
+        Raises:
+            HAProxyError: the state file cannot be written.
+        """
+        self._write_state(admin_state_file(servers, {server.name: state for server in servers}))
 
     def _empty_in_place(self) -> None:
         try:

@@ -1,4 +1,4 @@
-"""Keeps each server's administrative state (ready, drain or maint) right. No other module sets these states.
+"""Keeps each server's administrative state (ready, drain or maint) right while gossip-lb runs.
 
 The policy says which servers to drain. A server that has been removed from the configuration is drained too,
 until its last request has ended. It is then deleted, or kept in maintenance if it may be back soon. A server
@@ -34,6 +34,7 @@ from lb.haproxy.api.runtime_commands import ServerChange
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parser import ServerAddress
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
@@ -79,6 +80,7 @@ class AdminStates:
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
         self.kept: frozenset[ServerName] = frozenset()  # are not deleted after their removal
+        self._unverified: frozenset[ServerName] = frozenset()  # another application may have their addresses
         self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf
@@ -89,7 +91,7 @@ class AdminStates:
     @property
     def drained(self) -> frozenset[ServerName]:
         """The servers that should get no new requests."""
-        return self._drained.union(self._removed)
+        return self._drained.union(self._removed, self._unverified)
 
     @property
     def has_drains(self) -> bool:
@@ -128,6 +130,23 @@ class AdminStates:
         with self._noticing_changes():
             self.kept = frozenset(servers)
 
+    async def start_in_maintenance(self, unverified: Collection[ServerAddress]) -> None:
+        """Make a HAProxy that has not started yet keep all requests away from the `unverified` servers."""
+        self.keep_unverified(server.name for server in unverified)
+        record = await self._store.read()
+        await self._store.update(
+            drained=tuple(self._unverified.union(record.drained)),
+            disabled=tuple(self._unverified.union(record.disabled)),
+        )
+        with suppress(HAProxyError):  # the servers then get their states a moment after the start
+            self._haproxy.write_start_states(unverified, AdminState.MAINT)
+
+    def keep_unverified(self, servers: Iterable[ServerName]) -> None:
+        """Keep exactly these servers in maintenance, whatever the policy wants."""
+        before, self._unverified = self._unverified, frozenset(servers)
+        if self._unverified != before:
+            self.invalidate()
+
     @property
     def _absent(self) -> frozenset[ServerName]:
         return self.kept.intersection(self._removed)
@@ -139,7 +158,7 @@ class AdminStates:
         if waiting := (self._when_idle | self._absent).difference(record.disabled):
             servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
             wanted -= {name for name in waiting if name in servers and servers[name].requests}
-        return wanted
+        return wanted | self._unverified
 
     def note_plan(self, before: Iterable[ServerName], after: Container[ServerName]) -> None:
         """Drain the servers that a new plan no longer has. HAProxy may keep them until the next reload."""
