@@ -155,7 +155,9 @@ async def _run_until_failure(
     try:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(controller.run, agent)
-            nursery.start_soon(DrainResponder(agent, controller.policy, adapter, history).run)
+            nursery.start_soon(
+                DrainResponder(agent, controller.policy, controller.exclude, adapter, history).run
+            )
     except Exception as error:
         return unwrap_group(error)
     raise AssertionError("the controller runs until it is cancelled")

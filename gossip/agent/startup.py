@@ -29,6 +29,7 @@ from gossip.agent.node.interfaces import (
 from gossip.agent.node.transport import Transport, open_transport
 from gossip.agent.state.holds_file import holds_path, restore_tags
 from gossip.agent.state.saved_keyring import restore_keyring
+from gossip.agent.unchecked import with_own_container
 from gossip.errors import ConfigError, GossipError, LocalProtocolError, StartError
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
@@ -96,7 +97,8 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
         opened.pop_all()
     holds_file = holds_path(environ, config.node_name, str(transport.address)) if environ else None
     if holds_file is not None:
-        local_member = _with_saved_holds(local_member, holds_file)
+        local_member = _with_tags(local_member, restore_tags(holds_file, local_member.tags))
+    local_member = _with_tags(local_member, with_own_container(local_member.tags))
     saved = snapshot.snapshot.saved if snapshot is not None else FIRST_START
     settings = serf_config(config, envelope.overhead)
     node = SerfNode(settings, local_member, rng=Random(), now=trio.current_time(), saved=saved)
@@ -116,10 +118,10 @@ async def open_agent_parts(config: AgentConfig, environ: Mapping[str, str] = {})
     return AgentResources(driver, flight_recorder, rpc, control, http, snapshot, holds_file)
 
 
-def _with_saved_holds(member: LocalMember, path: Path) -> LocalMember:
-    """Return `member` with the holds of its previous run, so that it never announces a held service."""
-    if (tags := restore_tags(path, member.tags)) != member.tags:
-        with suppress(LocalProtocolError):  # the configured tags have grown, and leave no room
+def _with_tags(member: LocalMember, tags: Mapping[str, str]) -> LocalMember:
+    """Return `member` with `tags` that include its holds, so that it never announces a held service."""
+    if tags != member.tags:
+        with suppress(LocalProtocolError):  # the configured tags leave no room
             encode_tags(tags)
             return replace(member, tags=tags)
     return member

@@ -5,6 +5,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from gossip.deploy.host import AgentLostError, Interrupted
+from gossip.drain.hold_query import Replacement
 from gossip.drain.holds import Target
 
 NOT_RUN = 127
@@ -30,6 +31,7 @@ class Options(Struct, frozen=True, kw_only=True):
     force: bool = False  # a deploy ignores that its release is stopped; an undrain also ends running deploys
     keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
     no_wait: bool = False  # whether ``gossip undrain`` skips its checks
+    replacement: Replacement | None = None  # only for ``gossip admit``
 
 
 class Result(StrEnum):

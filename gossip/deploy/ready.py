@@ -1,7 +1,10 @@
 """``gossip ready``: finds out whether every load balancer has this member's servers in rotation.
 
-The command uses the check and the soak of a deploy. It publishes no hold, and changes nothing. Unlike a
-deploy, it never succeeds without a confirmation: a member that knows no load balancer is not ready.
+The command uses the check and the soak of a deploy. Unlike a deploy, it never succeeds without a
+confirmation: a member that knows no load balancer is not ready. It changes nothing, except that
+``--remember`` drains a rejected release (`gossip.deploy.rejection`).
+
+``gossip admit`` takes the same steps for a new container, and ends that container's hold after the check.
 
 A container's health check keeps the `Confirmation` of its first success. Later checks only probe the
 services, so that an outage of the load balancers or the agent never makes an orchestrator kill applications.
@@ -18,7 +21,7 @@ from gossip.deploy.own_hold import OwnHold
 from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.health_query import HEALTH, Severity, decode_health
 from gossip.drain.hold_query import Verdict
-from gossip.drain.holds import labels
+from gossip.drain.holds import UNCHECKED_ID, Kind, holds_in, labels
 from gossip.drain.protocol import version_of
 from gossip.drain.targets import all_targets, endpoints
 from gossip.errors import ConfigError
@@ -68,12 +71,19 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     steps = await Steps.begin(host, options)
     steps.enter("check")
     await _wait_for_services(steps, deadline)
+    is_new_container = options.replacement is not None
+    if is_new_container:
+        was_held = await _end_unchecked_hold(steps)
+        if options.check and not was_held:
+            steps.warn("this container was not drained at its start, so it served clients before its check")
     await _wait_for_rotation(steps, max(deadline, host.now() + CONFIRM_TIME))
     if options.soak:
         try:
             await steps.soak(steps.targets)
         except RolloutError as error:
             raise SoakFailedError(str(error)) from None
+    if is_new_container and await _end_unchecked_hold(steps):  # a restarted agent has the hold again
+        raise RolloutError(Result.UNHEALTHY, "the agent has restarted since the check: see its log")
     me = (await steps.own.view()).me
     probes = tuple(
         Probe(*endpoint, steps.checks_of(target), steps.check_headers.get(target, {}))
@@ -171,6 +181,20 @@ async def _wait_for_services(steps: Steps, deadline: float) -> None:
     while unready:
         passed = await steps.wait_for_ready(unready, deadline)
         unready = [target for target in unready if target not in passed]
+
+
+async def _end_unchecked_hold(steps: Steps) -> bool:
+    """End the hold with which a new container has started, and return whether it had that hold."""
+    holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.overlaps(steps.targets)]
+    unchecked = [hold for hold in holds if hold.id == UNCHECKED_ID]
+    if not unchecked:
+        return False
+    # With --service, the container's other services are admitted without a check.
+    whole_services = [target for target in unchecked[0].targets if not target.endpoint]
+    # A killed update can leave the drain of a labelled container that had the same address.
+    drains = unchecked if whole_services else [hold for hold in holds if hold.kind is Kind.DRAIN]
+    await steps.own.publish(None, replacing=drains, targets=[*steps.targets, *whole_services])
+    return True
 
 
 async def _wait_for_rotation(steps: Steps, deadline: float) -> None:

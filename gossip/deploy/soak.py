@@ -2,13 +2,16 @@
 
 A soak rejects a release as soon as it is clearly worse. If the soak's time is over and the responses allow no
 judgement, it goes on for up to `MAX_EXTENSION`. What remains in doubt then is a warning.
+
+A rolling update of containers waits for more traffic in only one of its soaks. That is the first soak, which
+protects the most clients. With sticky clients it is the last soak, in which all of them reach the release.
 """
 
 from collections.abc import Mapping, Sequence
 
 from gossip.drain import comparison
 from gossip.drain.comparison import DEFAULT_CONFIDENCE, NO_ATTEMPTS, Attempts, Confidence
-from gossip.drain.hold_query import Counters, Report
+from gossip.drain.hold_query import Counters, Replacement, Report
 
 MIN_RESPONSES = 20
 """Responses below which the absence of errors proves too little."""
@@ -26,7 +29,9 @@ MIN_UNANSWERED = 3
 class Soak:
     """Adds up the load balancers' counters from their first reports on."""
 
-    def __init__(self) -> None:
+    def __init__(self, replacement: Replacement | None = None) -> None:
+        self._replacement = replacement
+        self._moves_clients = False
         self.totals: dict[str, Counters] = {}  # by backend
         self._latest: dict[tuple[str, str], Counters] = {}
         self._in_flight: dict[str, int] = {}  # by load balancer
@@ -35,6 +40,7 @@ class Soak:
         """Count what has happened since each load balancer's previous report."""
         for balancer, report in reports.items():
             self._in_flight[balancer] = report.requests
+            self._moves_clients |= report.moves_clients
             for backend, counters in report.counters.items():
                 previous = self._latest.get((balancer, backend), counters)
                 self._latest[balancer, backend] = counters
@@ -67,17 +73,32 @@ class Soak:
             confidence = FINAL_IF_MOSTLY_FAILING if _own(total).mostly_fail else FINAL
             if is_clearly_worse(total, confidence):
                 return self.describe(backend)
-        in_flight, totals = sum(self._in_flight.values()), self.totals.values()
-        has_responded = any(total.responses for total in totals)
-        have_peers_responded = sum(total.peer_responses for total in totals) >= MIN_RESPONSES
-        if in_flight >= MIN_UNANSWERED and have_peers_responded and not has_responded:
+        if self._seems_hung() and sum(map(self._other_responses, self.totals.values())) >= MIN_RESPONSES:
+            in_flight = sum(self._in_flight.values())
             return f"this host has {in_flight} requests in flight, and has responded to none"
         return ""
 
+    def _seems_hung(self) -> bool:
+        has_responded = any(total.responses for total in self.totals.values())
+        return sum(self._in_flight.values()) >= MIN_UNANSWERED and not has_responded
+
+    def _other_responses(self, total: Counters) -> int:
+        """Return the responses of the peers, and those that the moved clients got from their old server."""
+        return total.peer_responses + (total.before.total if self._moves_clients else 0)
+
     def needs_more(self) -> bool:
         """Return whether a backend has traffic, but its responses allow no judgement yet."""
-        with_traffic = (total for total in self.totals.values() if total.responses or total.peer_responses)
-        return any(map(_is_in_doubt, with_traffic))
+        totals = [total for total in self.totals.values() if total.responses or self._other_responses(total)]
+        if self._waits_for_traffic() or self._seems_hung():
+            return any(map(_is_in_doubt, totals))
+        return any(is_clearly_worse(total, DOUBT) for total in totals)
+
+    def _waits_for_traffic(self) -> bool:
+        if self._replacement is None:
+            return True
+        if self._moves_clients:
+            return self._replacement.is_last
+        return not self._replacement.accepted
 
     def warnings(self) -> list[str]:
         """Return what the soak could not show."""

@@ -9,7 +9,7 @@ from gossip.deploy.host import ClusterView, DeployHost
 from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
-from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
+from gossip.drain.hold_query import HoldRequest, Question, Replacement, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
 from gossip.drain.protocol import HOLD_VERSION, RELEASE_VERSION, SCRIPT_TIME, USE_VERSION
 from gossip.drain.targets import choose_targets, endpoints, no_such_service
@@ -167,11 +167,15 @@ class Steps:
         return replace(hold, targets=self.targets)
 
     def poll(
-        self, question: Question, targets: Iterable[Target], known_failures: tuple[str, ...] | None = ()
+        self,
+        question: Question,
+        targets: Iterable[Target],
+        known_failures: tuple[str, ...] | None = (),
+        replacement: Replacement | None = None,
     ) -> Poll:
         """Return a poll of all load balancers about `targets`."""
         request = HoldRequest(question, self.options.id, tuple(targets), known_failures=known_failures)
-        request = replace(request, is_cancellable=True, force=self.options.force)
+        request = replace(request, is_cancellable=True, force=self.options.force, replacement=replacement)
         return Poll(self.host, self.balancers, request, has_tag=self.own.has_tag)
 
     async def held_view(self) -> ClusterView:
@@ -365,11 +369,11 @@ class Steps:
 
     async def soak(self, targets: Sequence[Target]) -> None:
         """Compare the 5xx rate of `targets` with that of their peers. Raise `RolloutError` if it is worse."""
-        soak = Soak()
+        soak = Soak(self.options.replacement)
         self.enter("soak", f"comparing the 5xx rate with the other servers' for {self.options.soak:g} s")
         ends = self.host.now() + self.options.soak
         while True:
-            poll = self.poll(Question.USE, targets)
+            poll = self.poll(Question.USE, targets, replacement=self.options.replacement)
             await poll.ask(await self.own.view())
             soak.add(poll.reports)
             if unhealthy := poll.having(Verdict.UNHEALTHY):

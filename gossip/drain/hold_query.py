@@ -64,6 +64,17 @@ class Verdict(StrEnum):
         return self in (Verdict.YES, Verdict.NOT_MINE, Verdict.ONLY, Verdict.WITHHELD)
 
 
+class Replacement(Struct, frozen=True, omit_defaults=True):
+    """One step of a rolling update of containers.
+
+    A container is named by its member. If the asking agent advertises it, it is named ``SERVICE=ENDPOINT``.
+    """
+
+    old: tuple[str, ...] = ()  # the container that is removed if the soak passes
+    accepted: tuple[str, ...] = ()  # the earlier containers of the new release, oldest first
+    is_last: bool = False  # whether no other old container is left
+
+
 class HoldRequest(Struct, frozen=True, omit_defaults=True):
     """A question about the servers of the member that asks."""
 
@@ -77,6 +88,7 @@ class HoldRequest(Struct, frozen=True, omit_defaults=True):
     known_failures: tuple[str, ...] | None = ()
     is_cancellable: bool = False  # whether the host understands `Verdict.CANCELLED` during its drain
     force: bool = False  # whether the deploy may go on although its release is stopped
+    replacement: Replacement | None = None  # during the soak of ``gossip admit``
 
 
 class Counters(Struct, frozen=True, array_like=True):
@@ -110,6 +122,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
     fails_requests: bool = False  # with `Verdict.UNHEALTHY`: the server is ejected, although its check passes
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
+    moves_clients: bool = False  # whether the sticky clients of `Replacement.old` are sent to other servers
 
 
 Message = TypeVar("Message", HoldRequest, Report)
@@ -124,10 +137,17 @@ def encode(message: HoldRequest | Report) -> bytes:
     return payload
 
 
+def _shortened_request(request: HoldRequest) -> HoldRequest:
+    step = request.replacement
+    if step is not None and step.accepted:
+        return replace(request, replacement=replace(step, accepted=step.accepted[:-1]))
+    return replace(request, known_failures=None)
+
+
 def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
     """Return `message` without its least important detail."""
     if isinstance(message, HoldRequest):
-        return replace(message, known_failures=None)
+        return _shortened_request(message)
     if message.gone_balancers:
         return replace(message, gone_balancers=message.gone_balancers[:-1])
     if message.counters and message.backends:  # the counters name the same backends

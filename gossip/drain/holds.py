@@ -46,6 +46,8 @@ FALLBACK_CLAIM = 0
 """Replaces the number of the claim in the tag of a fallback. Claims begin at 1."""
 REJECTION_ID = "soak"
 """The ID of the hold that ``gossip ready --remember`` leaves after a failed soak."""
+UNCHECKED_ID = "unchecked"
+"""The ID of the hold with which a new container waits for ``gossip admit``."""
 MAX_DIGITS = 15
 
 

@@ -159,7 +159,7 @@ class ControlPlane:
         drains = DrainResponder(
             agent,
             core.controller.policy,
-           
+            core.controller.exclude,
             core.balancer,
             self._releases,
             self._blockers,

@@ -54,6 +54,7 @@ EXPLANATIONS = {
     Cause.HOST_DRAIN: Explanation(
         "by gossip drain", "'gossip drain' has drained it", "run '{undrain}' on its host"
     ),
+    Cause.OUTDATED: Explanation("by an update", "an update is testing a new container with its clients"),
     Cause.OPERATOR_DRAIN: Explanation(
         "by an operator", "an operator has drained it", "run 'gossip-lb undrain {member}' on a load balancer"
     ),

@@ -241,8 +241,9 @@ class Reconciler:
         unseen = self._servers.unseen if now < self._began + UNSEEN_HOLD_TIME else frozenset()
         held = {server: holds[server.key] for server in self.plan.select(holds.keys() & self.draining.keys())}
         leaving = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.LEAVING})
+        outdated = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.OUTDATED})
         return HeldServers(
-            frozenset(held),
+            outdated.union(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
             self.plan.select(unseen),
             self.plan.select(self._servers.fallbacks),

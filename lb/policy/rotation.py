@@ -48,6 +48,7 @@ class Cause(Enum):
     FAILED_DEPLOY = "failed deploy"
     DEPLOY = "deploy"
     HOST_DRAIN = "host drain"  # ``gossip drain``
+    OUTDATED = "outdated"  # its replacement is being soaked: `lb.queries.replacement`
     OPERATOR_DRAIN = "operator drain"  # ``gossip-lb drain``
 
     @property
@@ -66,6 +67,7 @@ URGENCY = {
     Cause.FAILED_DEPLOY: Urgency.HOST,
     Cause.DEPLOY: Urgency.HOST,
     Cause.HOST_DRAIN: Urgency.HOST,
+    Cause.OUTDATED: Urgency.HOST,
     Cause.OPERATOR_DRAIN: Urgency.OPERATOR,
 }
 _PRECEDENCE = {cause: position for position, cause in enumerate(Cause)}

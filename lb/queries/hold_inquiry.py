@@ -10,12 +10,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gossip.drain import protocol
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.hold_query import (
     MAX_BACKENDS,
     MAX_REASON,
     Counters,
     HoldRequest,
     Question,
+    Replacement,
     Report,
     Verdict,
 )
@@ -32,6 +34,7 @@ from lb.queries.backend_hosts import Snapshot
 from lb.queries.drain_progress import DrainProgress
 from lb.queries.leaves import RELEASE_TIME
 from lb.queries.release_history import OldFault
+from lb.queries.replacement import baseline, named_servers
 from lb.queries.seen_deploys import SeenDeploy, SeenDeploys
 from lb.queries.turn_report import cancel_report, rejection, turn_report
 
@@ -83,8 +86,15 @@ class ResponseCounts:
         self._own = self._peers = Responses()
         self._totals: dict[ServerName, Responses] = {}  # at the previous poll
 
-    def count(self, backend: str, own: Collection[ServerName], release: str, snapshot: Snapshot) -> Counters:
-        """Take one poll.
+    def count(
+        self,
+        backend: str,
+        own: Collection[ServerName],
+        release: str,
+        snapshot: Snapshot,
+        outdated: Collection[Server] = (),
+    ) -> Counters:
+        """Take one poll. The `outdated` servers are not peers.
 
         A server is a peer only while no deploy or drain is working on it. Hosts that already run `release`
         are peers only if no host runs another release.
@@ -94,6 +104,7 @@ class ResponseCounts:
         peers = peers or [host for host in hosts if host.is_undisturbed]
         others = {host.name for host in hosts} - {host.name for host in peers}
         excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in others}
+        excluded |= {each.full_name for each in outdated}
         names = (name for name in snapshot.servers or () if name.backend == backend)
         counted = (name for name in names if name in own or name not in excluded)
         before, self._totals = self._totals, {name: snapshot.error_rates.total(name) for name in counted}
@@ -137,6 +148,8 @@ class HoldInquiry:
     def __init__(self, member: str, policy: Policy, seen: SeenDeploys, *, is_legacy: bool = False) -> None:
         self.member = member
         self.progress = DrainProgress()
+        self.outdated: Sequence[Server] = ()  # see `lb.queries.replacement`
+        self._baselines: dict[str, Attempts] = {}  # of the outdated servers, by backend
         self._policy = policy
         self._seen = seen
         self._is_legacy = is_legacy
@@ -159,7 +172,7 @@ class HoldInquiry:
             report, reason=shortened(reason, MAX_REASON), backends=tuple(subject.backends[:MAX_BACKENDS])
         )
 
-    def _report(
+    def _report(  # noqa: PLR0911 - one return for each question
         self, request: HoldRequest, member: MemberState, subject: _Subject, snapshot: Snapshot
     ) -> Report:
         views = snapshot.servers
@@ -174,6 +187,8 @@ class HoldInquiry:
         if request.question is Question.SERVERS:
             return _servers_report(subject.backends[0], views)
         if request.question is Question.USE:
+            if request.replacement is not None:
+                return self._replacement_report(request.replacement, member, subject, views, snapshot)
             return self._use_report(subject, deploy, views, snapshot)
         forbids_traffic = any(hold.forbids_traffic for hold in member.holds if hold.id == request.id)
         return self._rejection(deploy, request, snapshot) or self._drain_report(
@@ -190,7 +205,8 @@ class HoldInquiry:
     ) -> Counters:
         counts = self._counts.setdefault(backend, ResponseCounts())
         if deploy is None:
-            return counts.count(backend, own, "", snapshot)
+            counters = counts.count(backend, own, "", snapshot, self.outdated)
+            return replace(counters, before=self._baselines.get(backend, NO_ATTEMPTS))
         snapshot.history.note_installation((backend, self.member))
         counters = counts.count(backend, own, deploy.hold.release, snapshot)
         return replace(counters, before=snapshot.history.before((backend, self.member)))
@@ -234,8 +250,28 @@ class HoldInquiry:
             self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
         return report
 
+    def _replacement_report(
+        self, step: Replacement, member: MemberState, subject: _Subject, views: Servers, snapshot: Snapshot
+    ) -> Report:
+        """Return the report for the soak of a new container, and update `outdated`."""
+        old = (each for each in named_servers(step.old, member, snapshot) if each.backend in subject.backends)
+        sticky = [each for each in old if each.full_name in views and views[each.full_name].has_cookie]
+        for backend in {each.backend for each in sticky} - self._baselines.keys():
+            self._baselines[backend] = baseline(
+                (each for each in sticky if each.backend == backend), snapshot
+            )
+        accepted = [each.full_name for each in named_servers(step.accepted, member, snapshot)]
+        report = self._use_report(subject, None, views, snapshot, accepted)
+        self.outdated = sticky if report.verdict is Verdict.YES else ()
+        return replace(report, moves_clients=bool(sticky))
+
     def _use_report(
-        self, subject: _Subject, deploy: SeenDeploy | None, views: Servers, snapshot: Snapshot
+        self,
+        subject: _Subject,
+        deploy: SeenDeploy | None,
+        views: Servers,
+        snapshot: Snapshot,
+        accepted: Collection[ServerName] = (),
     ) -> Report:
         decisions = snapshot.decisions
         advertised = {(each.key, each.host, each.port) for each in subject.registrations}
@@ -246,7 +282,7 @@ class HoldInquiry:
             reports.append(Report(Verdict.PENDING, reason))
         own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
         counters = {
-            backend: self._counters(backend, own, deploy, snapshot)
+            backend: self._counters(backend, {*own, *accepted}, deploy, snapshot)
             for backend in subject.backends[:MAX_BACKENDS]
         }
         is_redirect = any(view.check.is_redirect for view in own.values())

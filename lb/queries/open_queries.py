@@ -18,6 +18,7 @@ from gossip.serf.queries import IncomingQuery
 from gossip.wire.address import unpack_address
 from lb.policy.error_rate import ErrorRates
 from lb.policy.members import MemberState
+from lb.policy.plan import ServerKey
 from lb.policy.snapshot import Policy
 from lb.policy.view import Servers
 from lb.queries.backend_hosts import Snapshot
@@ -40,6 +41,8 @@ MAX_QUERIES = 8
 MAX_INQUIRIES = 2000
 INQUIRY_MEMORY = 10.0
 """Seconds for which an inquiry waits for the member's next query."""
+OUTDATED_TIME = 5.0
+"""Seconds after a soak's last query in which the old container stays drained, so that it can be stopped."""
 NO_BLOCKERS = Blockers()
 
 
@@ -94,6 +97,19 @@ class DrainQueries:
     def next_due(self) -> float:
         """The time by which `respond` must be called. There must be an open query."""
         return min((*(leave.deadline for leave in self.leaves), *(each.due for each in self._asking)))
+
+    def outdated(self, now: float) -> set[ServerKey]:
+        """Return the servers whose replacements are being soaked. See `lb.queries.replacement`."""
+        found: set[ServerKey] = set()
+        for entry in self._inquiries.values():
+            if not entry.inquiry.outdated or now >= entry.due + OUTDATED_TIME:
+                continue
+            member = self._policy.snapshot.members.get(entry.inquiry.member)
+            if member is None or member.status is not MemberStatus.ALIVE:
+                continue
+            if member.tags_digest == entry.request.tags:  # otherwise the replacement may have been drained
+                found.update(server.key for server in entry.inquiry.outdated)
+        return found
 
     def poll_interval(self, now: float) -> float:
         """Return the seconds to wait before the next poll."""

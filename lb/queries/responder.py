@@ -4,7 +4,8 @@
 """
 
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NoReturn
 
@@ -17,6 +18,8 @@ from gossip.serf.queries import IncomingQuery
 from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
 from lb.balancer import DrainingBalancer
+from lb.policy.plan import ServerKey
+from lb.policy.rotation import Cause
 from lb.policy.snapshot import Policy
 from lb.queries.backend_hosts import Snapshot
 from lb.queries.hold_inquiry import Blockers
@@ -36,12 +39,13 @@ INTERVAL_PER_SERVER = 0.003
 
 
 class DrainResponder:
-    """Answers the queries that reach `agent`."""
+    """Answers the queries that reach `agent`. `exclude` is `lb.controller.Controller.exclude`."""
 
     def __init__(
         self,
         agent: Agent,
         policy: Policy,
+        exclude: Callable[[Cause, Mapping[ServerKey, int | None]], None],
         balancer: DrainingBalancer,
         history: ReleaseHistory,
         blockers: Callable[[], Blockers] = Blockers,
@@ -49,9 +53,11 @@ class DrainResponder:
         self._agent = agent
         self._balancer = balancer
         self._policy = policy
+        self._exclude = exclude
         self._blockers = blockers
         self._queries = DrainQueries(policy, balancer.error_rates, trio.current_time(), history)
         self._has_queries = trio.Event()
+        self._outdated: set[ServerKey] | None = None  # None also ends the drains of a failed responder
         self._logged_until: dict[str, float] = {}  # each leave is logged once, although it asks repeatedly
 
     async def run(self) -> None:
@@ -66,8 +72,19 @@ class DrainResponder:
             while True:
                 while not self._queries.is_empty:
                     await self._poll()
+                    self._drain_outdated()
                 self._has_queries = trio.Event()
-                await self._has_queries.wait()
+                has_outdated = self._drain_outdated()
+                with trio.move_on_after(SLOW_INTERVAL if has_outdated else math.inf):
+                    await self._has_queries.wait()
+
+    def _drain_outdated(self) -> bool:
+        """Drain exactly the servers whose replacements are being soaked, and return whether there are any."""
+        outdated = self._queries.outdated(trio.current_time())
+        if outdated != self._outdated:
+            self._exclude(Cause.OUTDATED, dict.fromkeys(outdated))
+            self._outdated = outdated
+        return bool(outdated)
 
     async def finish(self) -> None:
         """Return when no leaving member awaits a response.

@@ -15,6 +15,7 @@ from gossip.agent.agent import Agent, Extension
 from gossip.agent.docker.containers import Containers, ContainerServer
 from gossip.agent.docker.sockets import candidate_sockets
 from gossip.agent.docker.watcher import Watcher
+from gossip.agent.unchecked import unchecked_targets, with_unchecked
 from gossip.drain.protocol import out_name
 from gossip.drain.weights import CONFIGURED_PREFIX, Weight, encode_weights, instance_of
 from gossip.errors import LocalProtocolError
@@ -100,12 +101,15 @@ class Announcer:
 
     def _announce(self, agent: Agent) -> None:
         """Update the tags of the containers' services, and leave all other tags unchanged."""
-        self._announced = self._wanted
+        added, self._announced = self._wanted - self._announced, self._wanted
         tags, present = agent.tags, agent.driver.node.tags
-        allocation = allocate(self._announced, tags.own, tags.drained_containers(present))
-        if allocation.tags != tags.of_containers:
+        # The hold ends with its container, because Docker gives the address to the next one.
+        unchecked = unchecked_targets(present) & {server.target for server in self._announced}
+        held = with_unchecked(present, unchecked | {server.target for server in added if server.is_unchecked})
+        allocation = allocate(self._announced, tags.without_containers(held), tags.drained_containers(held))
+        if allocation.tags != tags.of_containers or held != present:
             with suppress(LocalProtocolError):  # the agent is leaving, which withdraws all its services
-                tags.replace(present)
+                tags.replace(held)
         self._log_changes(allocation)
 
     def _log_changes(self, new: Allocation) -> None:
@@ -179,7 +183,7 @@ def _by_service(
 ) -> dict[str, dict[str, Weight | None]]:
     """Return each service's addresses, oldest first, with the weights that need to be announced."""
     addresses: dict[str, dict[str, Weight | None]] = {}
-    for _, service, address, weight in sorted(servers, key=lambda server: server[:3]):
+    for _, service, address, weight, _ in sorted(servers, key=lambda server: server[:3]):
         has_own_weight = CONFIGURED_PREFIX + service in own_tags
         addresses.setdefault(service, {})[address] = None if has_own_weight else weight
     return addresses

@@ -11,6 +11,8 @@ from typing import NamedTuple
 
 from gossip.agent.docker.labels import ServiceEndpoint
 from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, Event, Summary
+from gossip.agent.unchecked import NAME_SUFFIX
+from gossip.drain.holds import Target
 from gossip.drain.weights import Weight
 
 MAX_CONTAINERS = 1024
@@ -34,6 +36,12 @@ class ContainerServer(NamedTuple):
     service: str
     address: str
     weight: Weight | None = None
+    is_unchecked: bool = False  # see `gossip.agent.unchecked`
+
+    @property
+    def target(self) -> Target:
+        """The server as a hold names it."""
+        return Target(self.service, self.address)
 
 
 @dataclass(slots=True)
@@ -236,9 +244,10 @@ class Containers:
         """Yield the endpoints that take traffic."""
         for container in self._by_id.values():
             if container.details is not None and container.blocked_reason(now) is None:
+                is_unchecked = container.details.name.endswith(NAME_SUFFIX)
                 for service, address in container.endpoints:
                     yield ContainerServer(
-                        container.details.state.started_at, service, address, container.weight
+                        container.details.state.started_at, service, address, container.weight, is_unchecked
                     )
 
 

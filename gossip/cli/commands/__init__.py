@@ -26,6 +26,7 @@ COMMAND_TABLE: CommandTable = {
         "drain": "Stop traffic to this host",
         "undrain": "Resume traffic to this host",
         "ready": "Check or wait until this host is in rotation",
+        "admit": "Check a new container, and put it into rotation",
         "weight": "Show or change this host's share of the traffic",
     },
     "Inspect": {
@@ -57,7 +58,7 @@ COMMAND_TABLE: CommandTable = {
         "version": "Show the program and protocol versions",
     },
 }
-_SHARED_MODULES = {"cancel": "deploy", "drain": "deploy", "undrain": "deploy"}
+_SHARED_MODULES = {"admit": "ready", "cancel": "deploy", "drain": "deploy", "undrain": "deploy"}
 
 COMMANDS = {
     name: f"{__name__}.{_SHARED_MODULES.get(name, name).replace('-', '_')}"

@@ -1,4 +1,4 @@
-"""``gossip ready``: the flags. `gossip.deploy.ready` has the procedure."""
+"""``gossip ready`` and ``admit``: the flags. `gossip.deploy.ready` has the procedure."""
 
 import os
 from contextlib import suppress
@@ -80,6 +80,38 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
         raise CommandFailedError(f"not ready: {reason}") from None
     click.echo(f"ready: {one_line(message)}")
     return DONE
+
+
+@documented("gossip admit --wait 60s --check / --soak 10s --replaces 059bc99e44ed")
+@click.command(cls=SerfCommand, params=list(ready.params))
+@click.option(
+    "--replaces",
+    metavar="NAME",
+    multiple=True,
+    help="Move this old container's sticky clients away during the soak. Repeatable.",
+)
+@click.option(
+    "--accepted", metavar="NAME", multiple=True, help="Judge this container of the release too. Repeatable."
+)
+@click.option("--last", is_flag=True, help="No other old container is left.")
+@click.pass_context
+def admit(
+    ctx: click.Context,
+    /,
+    *,
+    replaces: tuple[str, ...],
+    accepted: tuple[str, ...],
+    last: bool,
+    **flags: object,
+) -> object:
+    """Put a new container into rotation once it passes its check. The Compose 'update' script runs this.
+
+    The tests and the exit codes are those of 'gossip ready'. NAME is a member, or SERVICE=ENDPOINT for a
+    labelled container.
+    """
+    from gossip.drain.hold_query import Replacement
+
+    return ctx.invoke(ready, replacement=Replacement(replaces, accepted, last), **flags)
 
 
 def _network_problems(rpc_addr: str, rpc_auth: str) -> list[str]:

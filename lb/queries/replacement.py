@@ -1,0 +1,39 @@
+"""The load balancer's part in the soak of ``gossip admit``, in which a new container replaces an old one.
+
+Sticky clients stay on their servers, so a new container might get no request. The old container is therefore
+*outdated* during the soak: it keeps running, but its clients move to other servers. It returns to rotation by
+itself if the new container fails, leaves or stops sending queries. This module does no I/O.
+"""
+
+from collections.abc import Collection, Iterable
+
+from gossip.drain.comparison import NO_ATTEMPTS, Attempts
+from gossip.drain.holds import Target
+from lb.policy.members import MemberState
+from lb.policy.plan import Server
+from lb.queries.backend_hosts import Snapshot
+
+BASELINE_WINDOW = 60.0
+"""Seconds without a request after which an old container counts as having no clients."""
+
+
+def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapshot) -> list[Server]:
+    """Return the planned servers of the containers with these `names`, as `Replacement` defines them."""
+    instances = [Target(*name.split("=", 1)) for name in names if "=" in name]
+
+    def is_named(server: Server) -> bool:
+        if server.member == asking.name:
+            return asking.covers(instances, server)
+        return server.member in names
+
+    return list(filter(is_named, snapshot.decisions.plan.servers)) if names else []
+
+
+def baseline(outdated: Iterable[Server], snapshot: Snapshot) -> Attempts:
+    """Return how the `outdated` servers have served their clients, or no attempts if they have no clients."""
+    rates, names = snapshot.error_rates, [server.full_name for server in outdated]
+    recent = sum((rates.recent(name, snapshot.now, BASELINE_WINDOW).attempts for name in names), NO_ATTEMPTS)
+    if recent.failed or not recent.total:
+        return recent
+    # On a quiet site, the recent attempts are too few to show that a release is worse.
+    return sum((rates.total(name).attempts for name in names), NO_ATTEMPTS)
