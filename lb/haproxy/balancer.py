@@ -8,21 +8,21 @@ import logging
 from collections import Counter
 from collections.abc import Collection, Container, Iterable, Mapping
 from contextlib import suppress
+from functools import cache, partial
 
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import Proxy
-from lb.haproxy.config.wait_for_server import waits_for_server
 from lb.haproxy.render.renderer import ConfigRenderer
+from lb.haproxy.render.traits import read_traits
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig, RenderError
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
-from lb.policy.holds import HeldServers
+from lb.policy.holds import HeldServers, wanted_states
 from lb.policy.plan import Plan, Server
 from lb.policy.view import ServerName, Servers, ServerView, Traffic, WorkerView
 from lb.system.offload import offload
@@ -77,42 +77,8 @@ class HAProxyBalancer:
         self._pass_holds_on()
 
     def _pass_holds_on(self) -> None:
-        held = self._held
-        disabled = held.servers - {each for each in held.fallbacks if self._checks_fallbacks(each.backend)}
-        # A drain lets clients with a session through. Other servers stay drained, so that their checks go on.
-        disabled |= {each for each in held.unresponsive | held.leaving if self._has_sessions(each.backend)}
-        when_idle = (each for each in disabled - held.stopping if self._may_abort_requests(each.backend))
-        self._target.admin_states.keep(_names(held.absent))
-        # Waiting requests would all go to a returning server at once, so its port must be open.
-        must_pass = held.fallbacks | {each for each in held.absent if self._has_waits(each.backend)}
-        self._target.admin_states.disable(
-            _names(disabled), _names(when_idle), _names(held.unknown), _names(must_pass)
-        )
-
-    def _proxy(self, backend: str) -> Proxy | None:
-        return self.config.proxies.get(backend) if self.config else None
-
-    def _has_waits(self, backend: str) -> bool:
-        proxy = self._proxy(backend)
-        return proxy is not None and waits_for_server(proxy)
-
-    def _has_sessions(self, backend: str) -> bool:
-        proxy = self._proxy(backend)
-        return proxy is not None and has_persistence(proxy)
-
-    def _checks_fallbacks(self, backend: str) -> bool:
-        """Return whether the fallbacks of `backend` are only drained, so that their health checks go on.
-
-        After maintenance, a promoted replica would first have to pass ``rise`` checks.
-        """
-        proxy = self._proxy(backend)
-        return proxy is not None and _may_select_primary(proxy) and not has_persistence(proxy)
-
-    def _may_abort_requests(self, backend: str) -> bool:
-        """Return whether marking a server DOWN may abort its requests, or whether that is still unknown."""
-        if self.config is None:
-            return True
-        return backend in self.config.proxies and self.config.proxies[backend].aborts_requests
+        traits = cache(partial(read_traits, self.config))
+        self._target.admin_states.want(wanted_states(self._held, traits))
 
     async def mark_down(self, servers: Collection[ServerName]) -> None:
         """Mark the servers DOWN, so that HAProxy ignores their cookies until their next checks pass."""
@@ -121,7 +87,8 @@ class HAProxyBalancer:
             found = (await haproxy.observer.view(backends={name.backend for name in servers})).servers
             # Nothing would bring a server without a check back UP.
             checked = [name for name in servers if found.get(name, ABSENT).check.exists]
-            in_use = {n for n in checked if found[n].requests and self._may_abort_requests(n.backend)}
+            busy = (name for name in checked if found[name].requests)
+            in_use = {name for name in busy if read_traits(self.config, name.backend).may_abort_requests}
             await haproxy.runtime.set_health((name for name in checked if name not in in_use), "down")
 
     async def mark_up(self, servers: Collection[ServerName]) -> list[ServerName]:
@@ -159,7 +126,7 @@ class HAProxyBalancer:
             return None
         manual = await states.set_by_operator()
         servers = await offload(len(view.servers), self._complete, view, old_requests, manual)
-        disabling = (servers[name] for name in states.disabled if name in servers)
+        disabling = (servers[name] for name in states.wanted.maintenance if name in servers)
         if any(each.is_disabling and not each.requests for each in disabling):
             states.invalidate()
         return replace(view, servers=servers)
@@ -172,7 +139,7 @@ class HAProxyBalancer:
         self, view: WorkerView, old_requests: Counter[ServerName], manual: Container[ServerName]
     ) -> dict[ServerName, ServerView]:
         """Return the servers of `view` with the fields that the current worker cannot report."""
-        disabled = self._target.admin_states.disabled
+        disabled = self._target.admin_states.wanted.maintenance
         proxies = self.config.proxies if self.config else {}
         settings = {backend: _check_settings(proxy) for backend, proxy in proxies.items()}
         servers = dict.fromkeys(old_requests, ServerView(Traffic.DRAINED)) | dict(view.servers)
@@ -260,21 +227,6 @@ def _render(renderer: ConfigRenderer, plan: Plan) -> ParsedConfig | RenderError:
     except ConfigError as error:
         return RenderError(str(error))
     return RenderError("; ".join(problems)) if problems else parse_config(content)
-
-
-def _may_select_primary(proxy: Proxy) -> bool:
-    """Return whether `proxy` is a TCP service whose health check can tell a primary from its replicas."""
-    return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
-
-
-def has_persistence(proxy: Proxy) -> bool:
-    """Return whether a rule of `proxy` ties clients to a server, even while that server is drained."""
-    rules = (
-        line
-        for line in proxy.effective_lines
-        if line.words[0] in ("cookie", "stick", "persist", "use-server")
-    )
-    return any(" ".join(line.words) != use_server_rule(proxy.section.name) for line in rules)
 
 
 def _check_settings(proxy: Proxy) -> dict[str, object]:

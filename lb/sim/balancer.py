@@ -34,7 +34,7 @@ from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
 from gossip.sim.host import PauseMode
 from lb.policy.health import Health
-from lb.policy.holds import HeldServers
+from lb.policy.holds import BackendTraits, HeldServers, wanted_states
 from lb.policy.plan import MemberFact, Plan, PlanConfig, Registration, read_registrations
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause
@@ -64,8 +64,9 @@ if TYPE_CHECKING:
     from lb.policy.snapshot import Policy
     from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
-    from lb.sim.haproxy import SimulatedRequest, WorkerServer
+    from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import SocketAddress
+    from lb.sim.worker_server import WorkerServer
 
 PLAN = PlanConfig(backends=(*POOLS, *CONTAINER_POOLS), backend_tag=POOL)
 SETTLE = SettleConfig()
@@ -126,6 +127,7 @@ class SimulatedBalancer:
         schedule = cluster.schedule
         wait = parse_duration(host.tags.get(WAIT_FOR_SERVER, "0s"))
         self._plan_config = replace(PLAN, waits=dict.fromkeys(PLAN.backends, wait)) if wait else PLAN
+        self._traits = BackendTraits(has_sessions=TAG in host.tags, requests_wait=wait > 0)
         connect = partial(servers.connect, host)
         self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), connect, wait)
         self.haproxy.on_waited = self._check_waited
@@ -136,7 +138,7 @@ class SimulatedBalancer:
         }
         self._routing = RoutingCheck(self._plan_config)
         self.clients = Clients(seed, schedule, self.haproxy.send, checks, self._is_misrouted, log)
-        self.clients.has_sessions = TAG in host.tags
+        self.clients.has_sessions = self._traits.has_sessions
         self.clients.start()
 
     def start(self, host: Host) -> None:
@@ -267,9 +269,7 @@ class SimulatedBalancer:
                     self._send_states(lb)  # as `lb.haproxy.balancer` does for each plan
 
     def _disable(self, held: HeldServers) -> None:
-        if self.clients.has_sessions:
-            held = held._replace(servers=held.servers | held.leaving)
-        self.haproxy.disable(held)
+        self.haproxy.want(wanted_states(held, lambda _backend: self._traits))
 
     def _send_states(self, lb: Reconciler) -> None:
         if self._updates.held is not None:

@@ -8,7 +8,8 @@ worker finishes its requests and stops its health checks. A restart aborts all r
 the default template.
 
 A drained server still gets the requests of clients that have its cookie. A server in maintenance gets no
-requests and no health checks, and the state file keeps it in maintenance in a new worker.
+requests and no health checks, and the state file keeps it in maintenance in a new worker. A failed
+member's server stays in the worker after its removal, in maintenance, and returns from there.
 
 With ``wait_for_server``, a request that finds no server waits (`lb.sim.waiting`), and one failed connection
 marks a server DOWN. A request that has waited is not retried once a server has received it.
@@ -21,30 +22,21 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
-from lb.policy.health import Health
-from lb.policy.view import (
-    AttemptCounters,
-    Check,
-    CheckState,
-    ServerName,
-    ServerView,
-    Traffic,
-    WorkerIdentity,
-    WorkerView,
-)
+from lb.policy.holds import WantedStates
+from lb.policy.view import CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
 from lb.sim.waiting import WaitingRoom
+from lb.sim.worker_server import DOWNINTER, FASTINTER, WorkerServer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from random import Random
 
     from gossip.sim.schedule import Schedule
-    from lb.policy.holds import HeldServers
+    from lb.policy.health import Health
     from lb.policy.plan import Plan, Server, ServerKey
     from lb.sim.servers import SocketAddress
 
-INTER, FASTINTER, DOWNINTER, FALL, RISE = 2.0, 0.05, 0.5, 5, 1
 CHECK_TIMEOUT = 2.0
 CONNECT_TIMEOUT = 4.0
 MAX_SPREAD = 0.01
@@ -64,13 +56,6 @@ RESTART_TIME = 0.3
 """Seconds for which HAProxy is unavailable during a restart."""
 SERVER_TIMEOUT = 10.0
 """Seconds after which a request to a server that hangs gets a 504."""
-_FAULTS = (Outcome.NO_CONNECTION, Outcome.CLOSED, Outcome.TIMED_OUT, Outcome.TRUNCATED)
-_CHECK_STATES = {
-    None: CheckState.PASSED,
-    ConnectFailure.REFUSED: CheckState.REFUSED,
-    ConnectFailure.SILENT: CheckState.UNREACHABLE,
-    ConnectFailure.UNHEALTHY: CheckState.FAILED,
-}
 
 
 class SimulatedRequest:
@@ -126,163 +111,19 @@ class SimulatedRequest:
         return self.is_idempotent and self.waits_until == inf
 
 
-class WorkerServer:
-    """One server of a worker, with its health check state."""
-
-    __slots__ = (
-        "changed_at",
-        "check_at",
-        "check_state",
-        "down_at",
-        "health",
-        "in_flight",
-        "is_disabled",
-        "is_drained",
-        "is_unchecked",
-        "is_up",
-        "line",
-        "name",
-        "outcomes",
-        "retried",
-        "streak",
-        "was_up",
-    )
-
-    def __init__(self, server: Server, now: float, *, is_up: bool) -> None:
-        self.name = ServerName(server.backend, server.name)
-        self.line = server
-        self.is_up = is_up
-        self.was_up, self.changed_at = is_up, now  # as of the last `note_state`
-        self.down_at = inf  # when a failed check or connection last marked it DOWN
-        self.is_unchecked = is_up  # UP but not yet checked, so the first failed check marks it DOWN
-        self.is_drained = False
-        self.is_disabled = False  # in maintenance
-        self.check_state = CheckState.PENDING
-        self.health = Health.UNKNOWN if is_up else Health.DOWN
-        self.streak = 0  # consecutive checks that contradict `is_up`
-        self.check_at = inf  # when the next check begins; infinity during a check
-        self.in_flight = 0
-        self.outcomes = Counter[Outcome]()  # of the attempts that have ended
-        self.retried = 0  # failed attempts that were followed by another one
-
-    @property
-    def address(self) -> SocketAddress:
-        """The host and the port of the server."""
-        return self.line.host, self.line.port
-
-    @property
-    def gets_requests(self) -> bool:
-        """Whether the server is in rotation."""
-        return self.is_up and not self.is_drained
-
-    @property
-    def is_checking(self) -> bool:
-        """Whether a health check is in progress."""
-        return self.check_at == inf
-
-    def end_attempt(self, outcome: Outcome) -> None:
-        """Count an attempt that is no longer in flight."""
-        self.in_flight -= 1
-        self.outcomes[outcome] += 1
-
-    def note_state(self, now: float) -> None:
-        """Record the time if the server has gone UP or DOWN since the previous call."""
-        if self.is_up is not self.was_up:
-            self.was_up, self.changed_at = self.is_up, now
-
-    def begin_maintenance(self) -> None:
-        """Stop all requests and health checks."""
-        self.is_disabled = self.is_drained = True
-        self.is_up = self.is_unchecked = False
-        self.streak = 0
-        self.health = self.health if self.health.is_down else Health.UNKNOWN
-
-    def end_maintenance(self, *, is_up: bool) -> None:
-        """Resume the health checks. If `is_up`, the server is reported as healthy before any check."""
-        self.is_disabled, self.is_up = False, is_up
-        self.health = Health.UP if is_up else Health.DOWN
-
-    def record_check(self, failure: ConnectFailure | None) -> None:
-        """Record the result of a health check. `failure` is None if the check passed."""
-        self.check_state = _CHECK_STATES[failure]
-        contradicts = self.is_up is (failure is not None)
-        self.streak = self.streak + 1 if contradicts else 0
-        if contradicts and (self.is_unchecked or self.streak >= (FALL if self.is_up else RISE)):
-            self.is_up = not self.is_up
-            self.streak = 0
-        self.is_unchecked = False
-        self._update_health(failure)
-
-    def _update_health(self, failure: ConnectFailure | None) -> None:
-        if self.is_up and failure is not ConnectFailure.SILENT:
-            self.health = Health.UP
-        elif failure is not None:
-            self.health = Health.REFUSED if failure is ConnectFailure.REFUSED else Health.DOWN
-
-    @property
-    def check_delay(self) -> float:
-        """The seconds from the end of a check to the start of the next."""
-        if self.streak:
-            return FASTINTER
-        return INTER if self.is_up else DOWNINTER
-
-    @property
-    def reported_health(self) -> Health:
-        """The server's health, as `lb.haproxy.balancer` would report it."""
-        if not self.is_drained:
-            return self.health
-        return {Health.UP: Health.DRAINED, Health.UNKNOWN: Health.IDLE}.get(self.health, self.health)
-
-    @property
-    def traffic(self) -> Traffic:
-        """Whether the server gets new requests, or why it does not."""
-        if self.is_disabled:
-            return Traffic.MAINTENANCE
-        if not self.is_up:
-            return Traffic.DOWN
-        return Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
-
-    def view(self, old_requests: int, now: float) -> ServerView:
-        """Return the server as `lb.haproxy.balancer` would report it."""
-        self.note_state(now)
-        is_changing, reason = self.streak > 0, self.health.value
-        check = Check(
-            self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
-        )
-        errors = self.outcomes[Outcome.ERROR]
-        return ServerView(
-            self.traffic,
-            self.reported_health,
-            check,
-            self.line.address,
-            requests=self.in_flight,
-            responses=errors + self.outcomes[Outcome.SUCCESS] + self.outcomes[Outcome.TRUNCATED],
-            errors=errors,
-            attempts=self._attempts(),
-            unchanged_for=int(now - self.changed_at),
-            old_requests=old_requests,
-            check_interval=INTER,
-        )
-
-    def _attempts(self) -> AttemptCounters:
-        outcomes = self.outcomes
-        return AttemptCounters(
-            started=outcomes.total() + self.in_flight,
-            retried=self.retried,
-            faults=sum(outcomes[each] for each in _FAULTS),
-            server_aborts=outcomes[Outcome.TRUNCATED],
-            client_aborts=outcomes[Outcome.ABANDONED],
-        )
-
-
 class SimulatedWorker:
     """One HAProxy worker process."""
 
     def __init__(self, servers: Mapping[ServerKey, WorkerServer]) -> None:
         self.servers = dict(servers)
         self.removed: list[WorkerServer] = []  # removed servers, kept until their last requests have finished
+        self.absent: dict[ServerName, WorkerServer] = {}  # removed servers that are kept in maintenance
         self.requests: dict[int, SimulatedRequest] = {}
         self.has_drains = False  # whether drains have been applied to this worker yet
+
+    def serving_backends(self) -> set[str]:
+        """Return the backends that have a server in rotation."""
+        return {each.name.backend for each in self.servers.values() if each.gets_requests}
 
     def table(self) -> dict[ServerName, WorkerServer]:
         """Return the servers that ``show stat`` lists."""
@@ -310,6 +151,7 @@ class SimulatedHAProxy:
         self.reported_down_at: dict[str, float] = {}
         self._workers_started = 0
         self._disabled: frozenset[ServerKey] = frozenset()  # as in the state file
+        self._wanted = WantedStates()
         self._schedule = schedule
         self._rng = rng
         self._connect = connect
@@ -332,9 +174,9 @@ class SimulatedHAProxy:
         """Drain the servers `keys` and all servers that are no longer configured. Undrain all others."""
         self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._drain, frozenset(keys)))
 
-    def disable(self, held: HeldServers) -> None:
-        """Put exactly the `held` servers into maintenance. The unknown servers keep their state."""
-        self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._disable, held))
+    def want(self, states: WantedStates) -> None:
+        """Keep exactly the servers in maintenance that `states` asks for."""
+        self._schedule.at(self._schedule.now + DRAIN_DELAY, partial(self._want, states))
 
     def healths(self, servers: Collection[Server]) -> dict[ServerKey, Health]:
         """Return the health of those `servers` that the current worker has at the same address."""
@@ -362,8 +204,7 @@ class SimulatedHAProxy:
 
     def is_serving(self, backend: str) -> bool:
         """Return whether `backend` has a server in rotation."""
-        servers = self._worker.servers.values() if self._worker is not None else ()
-        return any(each.gets_requests and each.name.backend == backend for each in servers)
+        return self._worker is not None and backend in self._worker.serving_backends()
 
     def is_disabled(self, member: str) -> bool:
         """Return whether a server of `member` is in maintenance."""
@@ -398,22 +239,29 @@ class SimulatedHAProxy:
             return  # the next worker will read the configuration, or a newer change is pending
         servers = {server.key: server for server in wanted}
         for key in worker.servers.keys() - servers.keys():
-            worker.removed.append(worker.servers.pop(key))
-        serving = {
-            worker_server.name.backend
-            for worker_server in worker.servers.values()
-            if worker_server.gets_requests
-        }
-        for key, server in servers.items():
-            if key in worker.servers:
-                worker.servers[key].line = server
-            else:
-                worker.servers[key] = worker_server = WorkerServer(
-                    server, self._schedule.now, is_up=server.backend not in serving
-                )
-                if key in self._disabled:
-                    worker_server.begin_maintenance()
-                self._check_after(0.0, worker, worker_server)
+            removed = worker.servers.pop(key)
+            worker.removed.append(removed)
+            if removed.name in self._wanted.kept:
+                removed.begin_maintenance()
+                worker.absent[removed.name] = removed
+        serving = worker.serving_backends()
+        for key, line in servers.items():
+            if key not in worker.servers:
+                self._add(line, worker, serving)
+            worker.servers[key].line = line
+
+    def _add(self, line: Server, worker: SimulatedWorker, serving: Collection[str]) -> None:
+        if server := worker.absent.pop(line.full_name, None):
+            worker.removed = [each for each in worker.removed if each is not server]
+            self._end_maintenance(server, serving)
+            self._check_after(DOWNINTER, worker, server)
+        else:
+            must_pass = line.backend in serving or self._waiting.limit > 0
+            server = WorkerServer(line, self._schedule.now, is_up=not must_pass)
+            self._check_after(0.0, worker, server)
+        worker.servers[line.key] = server
+        if line.key in self._disabled:
+            server.begin_maintenance()
 
     def _drain(self, keys: frozenset[ServerKey]) -> None:
         if self._worker is None:
@@ -424,22 +272,26 @@ class SimulatedHAProxy:
             worker_server.is_drained = key in keys or key not in present or worker_server.is_disabled
         self._drained = keys
 
-    def _disable(self, held: HeldServers) -> None:
-        """Do what `lb.haproxy.sync.admin_states` does for held servers."""
-        if self._worker is None:
+    def _want(self, states: WantedStates) -> None:
+        """Do what `lb.haproxy.sync.admin_states` does with `states`."""
+        self._wanted, worker = states, self._worker
+        if worker is None:
             return
-        present, servers = {server.key for server in self._configured}, self._worker.servers
-        keys = frozenset(server.key for server in held.servers)
-        undecided = {server.key for server in held.unknown}
-        self._disabled = keys | {key for key in self._disabled if key in undecided or key not in present}
-        serving = {each.name.backend for each in servers.values() if each.gets_requests}
-        for key, server in servers.items():
+        names = {server.key: server.full_name for server in self._configured}
+        unchanged = {key for key in self._disabled if key not in names or names[key] in states.undecided}
+        self._disabled = frozenset(key for key in names if names[key] in states.maintenance) | unchanged
+        worker.absent = {name: server for name, server in worker.absent.items() if name in states.kept}
+        serving = worker.serving_backends()
+        for key, server in worker.servers.items():
             if key in self._disabled and not server.is_disabled:
                 server.begin_maintenance()
             elif server.is_disabled and key not in self._disabled:
-                must_pass = server.name.backend in serving or server.line in held.fallbacks
-                server.end_maintenance(is_up=not must_pass)
-                server.is_drained = key in self._drained
+                self._end_maintenance(server, serving)
+
+    def _end_maintenance(self, server: WorkerServer, serving: Collection[str]) -> None:
+        must_pass = server.name.backend in serving or server.name in self._wanted.must_pass
+        server.end_maintenance(is_up=not must_pass)
+        server.is_drained = server.line.key in self._drained
 
     # --- external operations
 

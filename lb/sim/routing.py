@@ -39,8 +39,9 @@ if TYPE_CHECKING:
     from gossip.serf.effects import Effect
     from gossip.serf.members import SerfMember
     from lb.policy.plan import PlanConfig, Server
-    from lb.sim.haproxy import SimulatedRequest, WorkerServer
+    from lb.sim.haproxy import SimulatedRequest
     from lb.sim.servers import ServerProcess
+    from lb.sim.worker_server import WorkerServer
 
 RIGHT_SERVICE = "a request is only ever answered by the service that it was routed to"
 REACTION_TIME = 0.75

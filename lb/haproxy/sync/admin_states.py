@@ -38,6 +38,7 @@ from lb.haproxy.config.parser import ServerAddress
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import MAX_STATES, WorkerRecord
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 
 log = logging.getLogger("lb.deploy.custody")  # the released name
@@ -70,16 +71,13 @@ class AdminStates:
         self._store = store
         self._review = review
         self._drained: frozenset[ServerName] = frozenset()  # by the policy
-        self.disabled: frozenset[ServerName] = frozenset()  # should be in maintenance, for holds
-        self._when_idle: frozenset[ServerName] = frozenset()  # maintenance would abort their requests
-        self._fallbacks: frozenset[ServerName] = frozenset()  # leave maintenance as DOWN
-        self._undecided: frozenset[ServerName] | None = None  # keep their maintenance; None stands for all
+        self.wanted = WantedStates()
+        self._has_wanted = False  # until then, all servers keep their maintenance
         self._saved: Mapping[ServerName, AdminState] | None = None  # in the state file, if that is known
         self._recent: deque[tuple[float, WorkerRecord]] = deque(
             maxlen=MAX_RECENT
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
-        self.kept: frozenset[ServerName] = frozenset()  # are not deleted after their removal
         self._unverified: frozenset[ServerName] = frozenset()  # another application may have their addresses
         self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
@@ -99,7 +97,7 @@ class AdminStates:
         return not self.drained.isdisjoint(self._present or ())
 
     def keep_drains_until_decided(self) -> None:
-        """Keep the drains of the previous run of gossip-lb until `drain` or `disable` is called."""
+        """Keep the drains of the previous run of gossip-lb until `drain` or `want` is called."""
         self._awaits_decision = True
 
     def drain(self, servers: Iterable[ServerName]) -> None:
@@ -107,28 +105,11 @@ class AdminStates:
         with self._noticing_changes():
             self._drained, self._awaits_decision = frozenset(servers), False
 
-    def disable(
-        self,
-        servers: Iterable[ServerName],
-        when_idle: Iterable[ServerName],
-        undecided: Iterable[ServerName],
-        fallbacks: Iterable[ServerName] = (),
-    ) -> None:
-        """Put exactly these drained servers into maintenance.
-
-        The servers `when_idle` wait until they have no requests. The `undecided` servers stay in maintenance
-        if a previous run of gossip-lb has put them there. When the maintenance of the `fallbacks` ends, they
-        get no request before they have passed a health check.
-        """
-        self._fallbacks = frozenset(fallbacks)
-        self.disabled, self._when_idle = frozenset(servers), frozenset(when_idle)
-        self._undecided, self._awaits_decision = frozenset(undecided), False
-        self.invalidate()
-
-    def keep(self, servers: Iterable[ServerName]) -> None:
-        """Keep exactly these servers in the worker, in maintenance, while the plan lacks them."""
+    def want(self, states: WantedStates) -> None:
+        """Keep exactly the servers in maintenance that `states` asks for."""
         with self._noticing_changes():
-            self.kept = frozenset(servers)
+            self.wanted, self._has_wanted, self._awaits_decision = states, True, False
+        self.invalidate()
 
     async def start_in_maintenance(self, unverified: Collection[ServerAddress]) -> None:
         """Make a HAProxy that has not started yet keep all requests away from the `unverified` servers."""
@@ -149,13 +130,13 @@ class AdminStates:
 
     @property
     def _absent(self) -> frozenset[ServerName]:
-        return self.kept.intersection(self._removed)
+        return self.wanted.kept.intersection(self._removed)
 
     async def _to_disable(self, record: WorkerRecord) -> set[ServerName]:
-        undecided = set(record.disabled) if self._undecided is None else {*self._undecided, *self._removed}
-        wanted = {*self.disabled, *undecided.intersection(record.disabled)}
+        undecided = {*self.wanted.undecided, *self._removed} if self._has_wanted else set(record.disabled)
+        wanted = {*self.wanted.maintenance, *undecided.intersection(record.disabled)}
         wanted = wanted.difference(record.retired) | self._absent
-        if waiting := (self._when_idle | self._absent).difference(record.disabled):
+        if waiting := (self.wanted.when_idle | self._absent).difference(record.disabled):
             servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
             wanted -= {name for name in waiting if name in servers and servers[name].requests}
         return wanted | self._unverified
@@ -193,7 +174,7 @@ class AdminStates:
         """Return whether the last reconciliation has left nothing to do until something changes."""
         record = await self._store.read()
         parked = self._absent.intersection(record.retired)
-        awaits_maintenance = (self._when_idle | parked).difference(record.disabled, dict(record.manual))
+        awaits_maintenance = (self.wanted.when_idle | parked).difference(record.disabled, dict(record.manual))
         awaits_commands = {*record.retired, *record.in_transition} - parked
         is_pending = self._unconfirmed or awaits_commands or awaits_maintenance
         return self._saved is not None and not is_pending
@@ -216,7 +197,11 @@ class AdminStates:
         """Return the backends in which a reconciliation may have to set a state, and those of `also`."""
         record = await self._store.read()
         names = self.drained.union(
-            self.disabled, self._unconfirmed, record.drained, record.in_transition, dict(record.manual)
+            self.wanted.maintenance,
+            self._unconfirmed,
+            record.drained,
+            record.in_transition,
+            dict(record.manual),
         )
         return {name.backend for name in (*names.intersection(self._present or ()), *record.retired, *also)}
 
@@ -327,7 +312,7 @@ class AdminStates:
         runtime = self._haproxy.runtime
         if returning:
             with self._commanding(returning):
-                await runtime.end_maintenance(returning, self._fallbacks)
+                await runtime.end_maintenance(returning, self.wanted.must_pass)
         for state in COMMAND_ORDER:
             names = [name for name, wanted in commands.items() if wanted is state]
             with self._commanding(names):
@@ -415,10 +400,10 @@ class AdminStates:
         Raises:
             HAProxyError: the worker does not respond.
         """
-        if self.kept.issuperset((await self._store.read()).retired):
+        if self.wanted.kept.issuperset((await self._store.read()).retired):
             return
         async with self.lock:
-            removed = [name for name in (await self._store.read()).retired if name not in self.kept]
+            removed = [name for name in (await self._store.read()).retired if name not in self.wanted.kept]
             with self._commanding(removed):
                 await self._haproxy.runtime.delete(removed)
             present = (await self._haproxy.runtime.table({name.backend for name in removed})).addresses

@@ -59,7 +59,7 @@ class RuntimeUpdater:
         self._haproxy = haproxy
         self._running = running
         self._admin_states = admin_states
-        self._kept: Mapping[ServerName, ServerLine] = {}  # the last lines of `AdminStates.kept`
+        self._kept: Mapping[ServerName, ServerLine] = {}  # the last lines of `WantedStates.kept`
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
         """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
@@ -68,7 +68,8 @@ class RuntimeUpdater:
             return None
         running, is_trusted = identified
         lines = (
-            (name, running.servers.get(name) or self._kept.get(name)) for name in self._admin_states.kept
+            (name, running.servers.get(name) or self._kept.get(name))
+            for name in self._admin_states.wanted.kept
         )
         self._kept = {name: line for name, line in lines if line is not None}
         size = max(len(desired.servers), len(table.addresses))

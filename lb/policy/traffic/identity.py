@@ -13,7 +13,9 @@ health check until the agent returns.
 """
 
 from collections.abc import Iterable, Mapping
+from enum import Enum, auto
 from math import inf
+from typing import NamedTuple
 
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rules import STALE_CHECK_TIME
@@ -24,6 +26,23 @@ from lb.policy.view import CheckState, ServerView
 
 PROBE_TIME = 3
 """Seconds after a server has gone DOWN in which its agent is probed. Later, gossip's own probes suffice."""
+
+
+class _State(Enum):
+    """What is known about the application at a server's address."""
+
+    TRUSTED = auto()
+    DOWN = auto()  # its agent seems to respond, but silence shows only one poll after the probe
+    UNVERIFIED = auto()
+    WITHOUT_AGENT = auto()  # it is left to its health check
+
+
+class _Identity(NamedTuple):
+    state: _State = _State.TRUSTED
+    until: float = inf  # when the drain ends; infinity unless the server is unverified and UP
+
+
+_TRUSTED = _Identity()
 
 
 class UnverifiedServers:
@@ -37,9 +56,7 @@ class UnverifiedServers:
     def __init__(self) -> None:
         self.servers: list[Server] = []
         self.to_probe: set[str] = set()
-        self._drain_ends: Mapping[ServerKey, float] = {}  # infinity while the server is DOWN
-        self._down: set[ServerKey] = set()
-        self._without_agent: set[ServerKey] = set()
+        self._identities: Mapping[ServerKey, _Identity] = {}
         self._known_members: set[str] = set()  # of the unverified servers
 
     def update(
@@ -47,40 +64,44 @@ class UnverifiedServers:
     ) -> None:
         """Take the `records` of the backends that wait."""
         self.servers, self.to_probe = [], set()
-        drain_ends: dict[ServerKey, float] = {}
-        down: set[ServerKey] = set()
-        without_agent: set[ServerKey] = set()
+        identities = {}
         for record in records:
             server, view = record.planned, record.view
             if server is None:
                 continue
-            key = server.key
-            if view.is_down and view.check.state is not CheckState.PENDING:
-                down.add(key)
             # The number of probes is limited, so a member that is already suspect gets none.
-            if key in down and view.unchanged_for < PROBE_TIME and not membership.is_lost(server.member):
+            if _is_down(view) and view.unchanged_for < PROBE_TIME and not membership.is_lost(server.member):
                 self.to_probe.add(server.member)
-            # The agent's silence shows only one poll after the probe, and the server may be UP by then.
-            is_doubtful = key in down or key in self._down or key in self._drain_ends
-            if not is_doubtful and key not in self._without_agent:
-                if _has_outlived_agent(server, view, decisions, now):
-                    without_agent.add(key)
-            elif _is_vouched_for(server, view, decisions, membership, now):
-                continue
-            elif key in self._without_agent or now >= self._drain_ends.get(key, inf):
-                without_agent.add(key)
-            else:
-                latest_end = now + decisions.config.waits[server.backend]
-                drain_ends[key] = inf if key in down else min(self._drain_ends.get(key, inf), latest_end)
+            identities[server.key] = identity = self._next_identity(server, view, decisions, membership, now)
+            if identity.state is _State.UNVERIFIED:
                 self.servers.append(server)
-        self._drain_ends, self._down, self._without_agent = drain_ends, down, without_agent
+        self._identities = identities
         self._known_members = {each.member for each in self.servers if each.member in decisions.members}
+
+    def _next_identity(
+        self, server: Server, view: ServerView, decisions: PolicySnapshot, membership: Membership, now: float
+    ) -> _Identity:
+        before, is_down = self._identities.get(server.key, _TRUSTED), _is_down(view)
+        if before.state is _State.TRUSTED and not is_down:
+            has_outlived_agent = _has_outlived_agent(server, view, decisions, now)
+            return _Identity(_State.WITHOUT_AGENT) if has_outlived_agent else _TRUSTED
+        if _is_vouched_for(server, view, decisions, membership, now):
+            return _Identity(_State.DOWN) if is_down else _TRUSTED
+        if before.state is _State.WITHOUT_AGENT or now >= before.until:
+            return _Identity(_State.WITHOUT_AGENT)
+        if is_down:
+            return _Identity(_State.UNVERIFIED)
+        return _Identity(_State.UNVERIFIED, min(before.until, now + decisions.config.waits[server.backend]))
 
     def needs_fast_polls(self, membership: Membership) -> bool:
         """Return whether a drain may have to begin or to end at any moment."""
-        if self.to_probe or any(end < inf for end in self._drain_ends.values()):
+        if self.to_probe or any(each.until < inf for each in self._identities.values()):
             return True
         return not all(map(membership.has_failed, self._known_members))
+
+
+def _is_down(view: ServerView) -> bool:
+    return view.is_down and view.check.state is not CheckState.PENDING
 
 
 def _has_outlived_agent(server: Server, view: ServerView, decisions: PolicySnapshot, now: float) -> bool:

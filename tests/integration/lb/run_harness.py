@@ -97,7 +97,7 @@ class Balanced:
             if not await self.haproxy.describe_mismatch(config):
                 return True
             # The worker keeps the servers of failed members for a while, in maintenance.
-            kept = self.balancer._core.target.admin_states.kept
+            kept = self.balancer._core.target.admin_states.wanted.kept
             with suppress(HAProxyError):
                 has_digest = await self.haproxy.runtime.digest(config.digest_variable) == config.digest
                 return has_digest and not await self.haproxy.describe_server_mismatch(config, None, kept)

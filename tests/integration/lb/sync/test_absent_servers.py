@@ -5,6 +5,7 @@ import pytest
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired, full_rounds, runs
 from tests.integration.lb.sync.external_changes_harness import command
@@ -18,7 +19,7 @@ B = ServerName("web", "b")
 async def remove_b(site, applier, alone):
     """Remove the server b as the balancer does after a failure, and wait until it is in maintenance."""
     states = applier._target.admin_states
-    states.keep([B])
+    states.want(WantedStates(kept=frozenset({B})))
     states.note_plan([B], parse_config(alone).addresses)
     applier.want(desired(alone, "b failed"))
     async for attempt in Retry():
@@ -74,7 +75,7 @@ async def test_a_server_that_is_no_longer_kept_is_deleted_without_a_reload_also_
             worker = await site.haproxy.identity()
             await remove_b(site, applier, alone)
         async with applying(site) as applier:
-            applier._target.admin_states.keep([])
+            applier._target.admin_states.want(WantedStates())
             applier.want(desired(alone, "start"))
             await full_rounds(applier)
             async for attempt in Retry():

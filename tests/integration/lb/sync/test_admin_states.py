@@ -21,6 +21,7 @@ from lb.haproxy.sync.admin_state_rules import required_commands
 from lb.haproxy.sync.admin_states import LATE_COMMAND_TIME, AdminStates
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
@@ -333,7 +334,7 @@ async def test_states_of_a_previous_run_last_until_the_policy_has_decided(site):
     async with site.running(site.content({"a": 1, "b": 2, "c": 3})):
         previous = sync_target(site).admin_states
         previous.drain({A, B})
-        previous.disable({B}, when_idle={B}, undecided=())
+        previous.want(WantedStates(maintenance=frozenset({B}), when_idle=frozenset({B})))
         assert await previous.reconcile() == {A: AdminState.DRAIN, B: AdminState.MAINT}
         assert (previous.has_drains, await previous.is_settled()) == (True, True)
 
@@ -341,9 +342,9 @@ async def test_states_of_a_previous_run_last_until_the_policy_has_decided(site):
         states.keep_drains_until_decided()
         assert await states.reconcile() == {}
         assert (await states.set_by_policy(), await states.set_by_operator()) == ({A, B}, {})
-        states.disable((), when_idle=(), undecided={B, C})
+        states.want(WantedStates(undecided=frozenset({B, C})))
         assert await states.reconcile() == {A: AdminState.READY}
-        states.disable((), when_idle=(), undecided=())
+        states.want(WantedStates())
         assert await states.reconcile() == {B: AdminState.READY}
         states.drain({ServerName("web", "absent")})
         assert not states.has_drains
@@ -362,7 +363,7 @@ async def test_only_a_change_requests_a_reconciliation(site):
         requested = states.next_invalidation()
     assert requested.is_set()
     requested = states.next_invalidation()
-    states.disable({A}, when_idle=(), undecided=())
+    states.want(WantedStates(maintenance=frozenset({A})))
     assert requested.is_set()
 
 

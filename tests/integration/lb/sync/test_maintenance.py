@@ -10,7 +10,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.api.show_servers import AdminState, parse_table
 from lb.haproxy.balancer import HAProxyBalancer
 from lb.haproxy.render.renderer import Renderer, default_template
-from lb.policy.holds import HeldServers
+from lb.policy.holds import HeldServers, WantedStates
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.policy.view import ServerName, Traffic
 from tests.integration.lb.sync.applier_harness import make_applier, sync_target
@@ -103,10 +103,10 @@ async def test_a_hold_survives_a_restart_of_gossip_lb_until_its_member_is_known(
         restarted = sync_target(site).admin_states
         await restarted.reconcile()
         assert await held.has(Traffic.MAINTENANCE)
-        restarted.disable((), (), undecided=[A])
+        restarted.want(WantedStates(undecided=frozenset({A})))
         await restarted.reconcile()
         assert await held.has(Traffic.MAINTENANCE)
-        restarted.disable((), (), undecided=())
+        restarted.want(WantedStates())
         await restarted.reconcile()
         await eventually_async(partial(held.has, Traffic.ACTIVE))
 

@@ -17,6 +17,7 @@ from lb.haproxy.sync import runtime_or_reload
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.sync.applier_harness import (
@@ -124,7 +125,7 @@ async def test_server_in_maintenance_is_removed_without_a_reload(site: HAProxySi
             await start(site, applier, both)
             states, held = applier._target.admin_states, [ServerName("web", "b")]
             states.drain(held)
-            states.disable(held, (), ())
+            states.want(WantedStates(maintenance=frozenset(held)))
             await states.reconcile()
             applier.want(desired(one, "b left"))
             await eventually_async(lambda: logged(caplog, "lb.swap"))

@@ -13,6 +13,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.admin_states import LATE_COMMAND_TIME, MAX_REMOVED
 from lb.haproxy.sync.worker_record import read_record
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import sync_target
 from tests.integration.lb.sync.external_changes_harness import command
@@ -45,7 +46,7 @@ async def stopped(clock):
 def hold(states, *servers):
     states.drain(servers)
     with waking(states):
-        states.disable(servers, when_idle=servers, undecided=())
+        states.want(WantedStates(maintenance=frozenset(servers), when_idle=frozenset(servers)))
 
 
 def stored(site):
@@ -111,7 +112,7 @@ async def test_an_unchanged_drain_causes_no_work_and_a_reload_owns_the_state_fil
 async def test_drains_of_the_previous_run_last_until_the_first_decision(site):
     states = sync_target(site).admin_states
     async with site.running(site.content(PORTS)):
-        for decide in (lambda new: new.drain([]), lambda new: new.disable([], [], [])):
+        for decide in (lambda new: new.drain([]), lambda new: new.want(WantedStates())):
             states.drain([A])
             await states.reconcile()
             states = sync_target(site).admin_states

@@ -4,8 +4,8 @@ import pytest
 
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, Registration, make_plan
-from lb.sim.haproxy import WorkerServer
 from lb.sim.servers import ConnectFailure, Outcome
+from lb.sim.worker_server import WorkerServer
 from tests.unit.lb.sim.test_deploys import site
 from tests.unit.lb.sim.test_invariants import play
 

@@ -1,0 +1,35 @@
+"""Reads from haproxy.cfg how a backend treats its drained and failed servers. No I/O."""
+
+from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.wait_for_server import waits_for_server
+from lb.policy.holds import BackendTraits
+
+
+def read_traits(config: ParsedConfig | None, backend: str) -> BackendTraits:
+    """Return the traits of `backend`. While `config` is unknown, assume that maintenance aborts requests."""
+    proxy = config.proxies.get(backend) if config else None
+    if proxy is None:
+        return BackendTraits(may_abort_requests=config is None)
+    return BackendTraits(
+        has_sessions=has_persistence(proxy),
+        requests_wait=waits_for_server(proxy),
+        may_select_primary=_may_select_primary(proxy),
+        may_abort_requests=proxy.aborts_requests,
+    )
+
+
+def _may_select_primary(proxy: Proxy) -> bool:
+    """Return whether `proxy` is a TCP service whose health check can tell a primary from its replicas."""
+    return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
+
+
+def has_persistence(proxy: Proxy) -> bool:
+    """Return whether a rule of `proxy` ties clients to a server, even while that server is drained."""
+    rules = (
+        line
+        for line in proxy.effective_lines
+        if line.words[0] in ("cookie", "stick", "persist", "use-server")
+    )
+    return any(" ".join(line.words) != use_server_rule(proxy.section.name) for line in rules)
