@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
-from lb.certificates.automatic.settings import public_hosts
+from lb.certificates.automatic.settings import orderable_hosts
 from lb.certificates.service import CertificateService
 from lb.certificates.settings import CertificateSettings
 from lb.embed import with_agent_listeners
@@ -137,7 +137,7 @@ def _certificate_settings(settings: LbConfig) -> CertificateSettings | None:
         account_file=Path(https.acme_account) if https.acme_account else None,
         thumbprint=https.acme_thumbprint,
         acme=settings.acme,
-        hosts=public_hosts(settings.routes),
+        hosts=orderable_hosts(settings.routes, settings.acme_directory),
         redirect=https.redirect,
     )
 

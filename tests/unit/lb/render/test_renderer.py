@@ -197,7 +197,10 @@ def test_frontend_with_an_unknown_backend_is_reported():
         (HEAD + "{{ config.nothing }}\n", "has no attribute 'nothing' (line 2)"),
         (HEAD + "{{ ''.__class__.__mro__ }}\n", "is unsafe. (line 2)"),
         (HEAD + "{{ 1 / 0 }}\n", "division by zero (line 2)"),
-        (HEAD + "{{ backends[0].servers[0].member }}\n", "has no attribute 'member' (line 2)"),
+        (
+            HEAD + "{% for s in backends[0].servers %}{{ s.member }}{% endfor %}\n",
+            "has no attribute 'member' (line 2)",
+        ),
         (HEAD + "{% include 'x' %}\n", "cannot render the template: no loader"),
         (HEAD + "{{ 'a b' }}\n", "'a b' may not be printed"),
         (HEAD + "{{ 1.5 }}\n", "1.5 may not be printed"),
