@@ -44,6 +44,7 @@ class ClusterView(NamedTuple):
     me: MemberView
     others: Sequence[MemberView]
     connection: int = 0  # changes whenever the connection to the agent was lost and is new
+    join_problem: str = ""  # why the agent has no peer although it has a seed
 
 
 class ProbeResult(NamedTuple):

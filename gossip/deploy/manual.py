@@ -10,6 +10,7 @@ A service stays out of rotation as long as any hold covers it. A deploy has its 
 from contextlib import suppress
 
 from gossip.deploy.host import AgentLostError, DeployHost, Interrupted
+from gossip.deploy.joined import require_joined
 from gossip.deploy.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.deploy.steps import Steps, reasons
 from gossip.drain.hold_query import Verdict
@@ -46,6 +47,9 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
 
 async def _take_out(steps: Steps) -> Hold:
     host = steps.host
+    if (await steps.own.view()).join_problem:
+        await steps.wait_for_join()
+    await require_joined(steps)
     await steps.warn_without_balancers()
     hold = await steps.new_hold(Kind.DRAIN, Phase.DRAINING)
     deadline = host.now() + steps.options.drain_timeout

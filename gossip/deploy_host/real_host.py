@@ -117,9 +117,12 @@ class RealHost:
                 MemberView(each.name, each.status, each.tags, unpack_address(each.addr, each.port).host)
                 for each in client.members()
             ]
+            is_alone = sum(member.status in PRESENT for member in members) == 1
+            join_problem = client.stats().get("join", {}).get("problem", "") if is_alone else ""
         me = next(member for member in members if member.name == self._name)
         self._advertised_host = me.host
-        return ClusterView(me, [member for member in members if member is not me], self._connections)
+        others = [member for member in members if member is not me]
+        return ClusterView(me, others, self._connections, join_problem)
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
         """Return the members that left or failed in the last `seconds`. Serf's agent does not know that."""

@@ -18,6 +18,7 @@ so every declared length and every msgpack object is checked against a limit bef
 it.
 """
 
+import re
 from collections.abc import Callable, Generator
 from typing import TypeVar
 
@@ -72,6 +73,11 @@ NOT_ENCRYPTED = "Encryption is configured but remote state is not encrypted"
 """`NOT_CONFIGURED` and `NOT_ENCRYPTED` are sent to peers as error messages. Both texts are Serf's."""
 
 COMPRESS, ENCRYPT = MessageType.COMPRESS.byte, MessageType.ENCRYPT.byte
+
+_PLAIN_START = re.compile(rb"[\x81-\x8f][\xa1-\xbf][A-Z][a-z]{2}")
+"""What follows the type byte of an unencrypted message: a small msgpack map, and the name of a field."""
+_FRAME_START = re.compile(rb"[\x00\x01](?!\x00{3})...[\x00\x01].{28}", re.DOTALL)
+"""What follows the type byte of an encrypted frame: its length, its version, and at least a nonce and tag."""
 
 T = TypeVar("T")
 Reading = Generator[bool, None, T]
@@ -131,6 +137,14 @@ class StreamReader:
     def nonce(self) -> bytes:
         """The nonce of the encrypted frame after successful decryption, otherwise b""."""
         return self._envelope.nonce
+
+    @property
+    def is_key_mismatch(self) -> bool:
+        """Whether reading has failed because the peer is an agent with another key, or one side has no key.
+
+        A port scanner causes the same error messages, but its bytes do not look like an agent's.
+        """
+        return self._envelope.is_key_mismatch
 
     def receive_data(self, data: bytes) -> None:
         """Buffer received bytes. Call `next_event` afterwards.
@@ -211,7 +225,7 @@ def seal_stream(
 class _Envelope:
     """The label and encryption settings that the incoming message must match."""
 
-    __slots__ = ("encryption", "header", "label", "nonce", "replays")
+    __slots__ = ("encryption", "header", "is_key_mismatch", "label", "nonce", "replays")
 
     def __init__(
         self, encryption: Keyring | None, label: bytes, header: bytes, replays: ReplayWindow | None
@@ -221,6 +235,7 @@ class _Envelope:
         self.header = header
         self.replays = replays
         self.nonce = b""
+        self.is_key_mismatch = False
 
 
 class _InputBuffer:
@@ -254,6 +269,10 @@ class _InputBuffer:
         while not self._buffer:
             yield from self._wait()
         return self._buffer.startswith(byte)
+
+    def matches(self, start: re.Pattern[bytes]) -> bool:
+        """Return whether the bytes that have arrived so far begin with `start`."""
+        return start.match(self._buffer) is not None
 
     def _consume(self, size: int) -> bytes:
         with memoryview(self._buffer) as view:
@@ -342,6 +361,7 @@ def _read_stream(
     elif kind == HAS_LABEL:
         raise WrongLabelError(DOUBLE_LABEL)
     elif envelope.encryption is not None:
+        envelope.is_key_mismatch = incoming.matches(_PLAIN_START)
         raise RemoteProtocolError(NOT_ENCRYPTED)
     if kind == COMPRESS:
         incoming = yield from _read_compressed(incoming)
@@ -364,6 +384,7 @@ def _read_label(incoming: _InputBuffer, label: bytes) -> Reading[None]:
 
 def _read_frame(incoming: _InputBuffer, envelope: _Envelope) -> Reading[_InputBuffer]:
     if envelope.encryption is None:
+        envelope.is_key_mismatch = incoming.matches(_FRAME_START)
         raise RemoteProtocolError(NOT_CONFIGURED)
     length = yield from incoming.take(4)
     size = int.from_bytes(length, "big")
@@ -373,7 +394,11 @@ def _read_frame(incoming: _InputBuffer, envelope: _Envelope) -> Reading[_InputBu
     if envelope.replays is not None:
         envelope.replays.refuse_known(nonce_of(frame))
     yield True
-    plaintext = envelope.encryption.decrypt(frame, ENCRYPT + length + envelope.label)
+    try:
+        plaintext = envelope.encryption.decrypt(frame, ENCRYPT + length + envelope.label)
+    except RemoteProtocolError:
+        envelope.is_key_mismatch = _FRAME_START.match(length + frame[:OVERHEAD]) is not None
+        raise
     envelope.nonce = nonce_of(frame)
     return _InputBuffer(plaintext, ended=True)
 

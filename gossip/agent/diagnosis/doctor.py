@@ -209,6 +209,7 @@ class Doctor:
             probe_timeout=config.probe_timeout,
             packet_bytes=config.packet_budget,
             complaints=symptoms.complaints,
+            key_errors=symptoms.key_errors,
             conflicts=symptoms.conflicts,
             delays=symptoms.delays,
             is_encrypted=driver.is_encrypted,

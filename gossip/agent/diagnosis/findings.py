@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.agent.diagnosis.network_faults import ERROR, UDP, WARNING, nat_remedy
+from gossip.agent.diagnosis.network_faults import ERROR, UDP, WARNING, key_mismatch, name_conflict, nat_remedy
 from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
 from gossip.drain.holds import Phase
 from gossip.ipc.doctor_bodies import DoctorFinding
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
     from gossip.ipc.overview_bodies import HoldOverview
 
-ENCRYPTION_ERROR_HINTS = ("crypt",)
-"""Substrings of a rejection reason which show that the keys differ, or that only one side has a key."""
 MISSED_PUSH_PULLS = 10
 """Number of expected push/pulls from a peer that must be missing before inbound TCP counts as blocked.
 
@@ -86,6 +84,7 @@ class Observations(Struct, frozen=True):
     is_encrypted: bool
     network_faults: Sequence[DoctorFinding] = ()
     """The findings of `gossip.agent.diagnosis.network_faults`."""
+    key_errors: dict[str, PeerErrors] = {}
 
 
 def diagnose(seen: Observations) -> list[DoctorFinding]:
@@ -274,16 +273,12 @@ def _inbound_streams(seen: Observations) -> Iterator[DoctorFinding]:
 
 def _keys(seen: Observations) -> Iterator[DoctorFinding]:
     names = {peer.address.host: peer.name for peer in seen.peers}
-    for host, errors in seen.complaints.items():
+    for host, errors in (seen.complaints | seen.key_errors).items():
         who = names.get(host, host)
         evidence = f"{errors.count} messages rejected, the last {seen.now - errors.at:.0f} s ago: "
         evidence += errors.reason
-        if any(word in errors.reason.lower() for word in ENCRYPTION_ERROR_HINTS):
-            remedy = (
-                f"give {who} and {seen.name} the same key (--encrypt-file or --keyring-file): compare the "
-            )
-            remedy += "key= values that both agents log at startup"
-            yield DoctorFinding(ERROR, "key", who, f"{who} -> {seen.name}", evidence, remedy)
+        if host in seen.key_errors:
+            yield _with_evidence(key_mismatch(seen.name, who), evidence)
         else:
             hint = "" if seen.is_encrypted else ", and whether it encrypts while this agent does not"
             remedy = f"check what runs at {host}{hint}"
@@ -292,15 +287,12 @@ def _keys(seen: Observations) -> Iterator[DoctorFinding]:
 
 def _names(seen: Observations) -> Iterator[DoctorFinding]:
     for name, conflict in seen.conflicts.items():
-        yield DoctorFinding(
-            ERROR,
-            "name",
-            name,
-            "",
-            f"two agents use the name: {conflict.mine} and {conflict.theirs}; seen {conflict.count} times, "
-            f"the last {seen.now - conflict.at:.0f} s ago",
-            "give one of the two agents a different name (--node)",
-        )
+        evidence = f"seen {conflict.count} times, the last {seen.now - conflict.at:.0f} s ago"
+        yield _with_evidence(name_conflict(name, conflict.mine, conflict.theirs), evidence)
+
+
+def _with_evidence(finding: DoctorFinding, evidence: str) -> DoctorFinding:
+    return finding._replace(seen=f"{finding.seen}; {evidence}")
 
 
 def _delays(seen: Observations) -> Iterator[DoctorFinding]:

@@ -6,7 +6,16 @@ import trio
 
 from gossip.agent.diagnosis.flapping import count_outages, flapping_members
 from gossip.agent.diagnosis.member_history import MemberHistory
-from gossip.agent.diagnosis.network_faults import Link, link_fault, silent_seed, unresolved_seed
+from gossip.agent.diagnosis.network_faults import (
+    MAX_LISTED_ADDRESSES,
+    Link,
+    failed_join,
+    key_mismatch,
+    link_fault,
+    name_conflict,
+    silent_seed,
+    unresolved_seed,
+)
 from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
@@ -18,6 +27,7 @@ from gossip.drain.protocol import TAG
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.seeds import SeedKind
+from gossip.text.phrases import listed, shortened
 from gossip.wire.address import Address
 
 MIN_TCP_ONLY_PROBES = 3
@@ -25,6 +35,8 @@ MIN_TCP_ONLY_PROBES = 3
 PROBE_TIMEOUT = 3.5
 """Seconds that ``gossip doctor`` waits for a seed's lookup, and for a connection. TCP tries three times."""
 MAX_PROBES_PER_SEED = 16
+MAX_JOIN_ERROR = 200
+"""Characters of a join error that a finding shows. The seed may have chosen the text."""
 
 
 class NetworkCheck:
@@ -44,9 +56,29 @@ class NetworkCheck:
                 addresses = self._node.seeds.addresses(seed)
                 findings += self._seed_faults(seed, addresses, contacts.silent(addresses, now))
         first: dict[str, DoctorFinding] = {}
-        for finding in (*findings, *self.flapping()):
+        for finding in (*findings, *self.flapping(), *self._rejected_agents()):
             first.setdefault(finding.check, finding)
         return list(first.values())
+
+    def join_problem(self) -> str:
+        """Return why this agent has no peer although it has a configured seed, or ""."""
+        seeds = self._node.seeds
+        for seed in seeds.of_kind(SeedKind.CONFIGURED):
+            for fault in self._seed_faults(seed, seeds.addresses(seed), silent=()):
+                return fault.seen
+        return ""
+
+    def _rejected_agents(self) -> Iterator[DoctorFinding]:
+        """Yield findings for the agents that cannot join because of their name or key."""
+        symptoms, table = self._driver.symptoms, self._node.swim.table
+        for name, conflict in symptoms.conflicts.items():
+            # The second agent may have taken over the name since, or have joined under another name.
+            has_joined = conflict.theirs in table.name_at
+            if self._is_recent(conflict.at) and not has_joined:
+                yield name_conflict(name, conflict.mine, conflict.theirs)
+        hosts = sorted(host for host, errors in symptoms.key_errors.items() if self._is_recent(errors.at))
+        if hosts:
+            yield key_mismatch(self._node.name, listed(hosts, MAX_LISTED_ADDRESSES))
 
     def link_faults(self) -> list[DoctorFinding]:
         """Return a finding for each member that is running, but does not ack UDP pings."""
@@ -90,10 +122,15 @@ class NetworkCheck:
     def _seed_faults(
         self, seed: str, addresses: Sequence[Address], silent: Sequence[Address]
     ) -> Iterator[DoctorFinding]:
-        if not addresses and self._node.count_alive() == 1:
+        is_alone = self._node.count_alive() == 1
+        if is_alone and not addresses:
             yield unresolved_seed(self._node.name, seed)
         elif silent and (missing := self._missing(silent)):
             yield silent_seed(self._node.name, seed, missing)
+        elif is_alone:
+            errors = map(self._driver.outgoing.joins.history.last_error, self._missing(addresses))
+            if error := next(filter(None, errors), ""):
+                yield failed_join(self._node.name, seed, shortened(error, MAX_JOIN_ERROR))
 
     def _missing(self, addresses: Iterable[Address]) -> list[Address]:
         """Return those of a seed's `addresses` at which the cluster should have a member, but has none."""

@@ -106,3 +106,26 @@ def unresolved_seed(observer: str, seed: str) -> DoctorFinding:
     seen = f"{observer} is alone, and its seed {seed} resolves to no address"
     remedy = "give a running member that DNS name or network alias, or correct --retry-join"
     return DoctorFinding(WARNING, "seed", "", "", seen, remedy)
+
+
+def failed_join(observer: str, seed: str, error: str) -> DoctorFinding:
+    """Return the finding for an agent without peers, whose last contact with `seed` ended in `error`."""
+    seen = f"{observer} is alone, and cannot join its seed {seed}: {error}"
+    remedy = "check that the seed's agent runs with the same key and label, then the firewalls and the MTU"
+    return DoctorFinding(WARNING, "seed", "", "", seen, remedy)
+
+
+def key_mismatch(observer: str, peer: str) -> DoctorFinding:
+    """Return the finding for a `peer` that has another key, or for which only one side has a key."""
+    seen = f"{observer} rejects {peer}: the encryption key differs"
+    remedy = (
+        f"give {peer} and {observer} the same key (--encrypt-file or --keyring-file): "
+        "compare the key= values that both agents log at startup"
+    )
+    return DoctorFinding(ERROR, "key", peer, f"{peer} -> {observer}", seen, remedy)
+
+
+def name_conflict(name: str, owner: Address, claimant: Address) -> DoctorFinding:
+    """Return the finding for two agents with one `name`."""
+    seen = f"two agents use the name {name}: {owner} and {claimant}"
+    return DoctorFinding(ERROR, "name", name, "", seen, "give one of them a different name (--node)")

@@ -233,6 +233,7 @@ async def show_stats(agent: Agent, _request: IpcRequest) -> ResponseBody:
             },
             "event_handlers": agent.event_scripts.describe() if agent.event_scripts else {},
             **({"network": faults} if faults else {}),
+            **({"join": {"problem": problem}} if (problem := agent.network.join_problem()) else {}),
             **({"keyring": {"problem": problem}} if (problem := agent.keys.restart_problem()) else {}),
             **{section: read() for section, read in agent.extra_stats.items()},
             **({"reload": {"rejected": rejection}} if rejection else {}),

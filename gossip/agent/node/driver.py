@@ -103,7 +103,8 @@ class Driver:
         self.on_bug: Callable[[], None] = lambda: None  # called when the node raises unexpectedly
         self.transport = transport
         self.envelope = envelope
-        self.streams = Streams(transport, envelope, node.config.swim.stream_timeout)
+        self.symptoms = Symptoms(self.now())
+        self.streams = Streams(transport, envelope, self.symptoms, node.config.swim.stream_timeout)
         self.admission = DatagramRateLimiter(
             lambda address: address in node.swim.table.name_at or node.swim.reclaims.is_claimant(address),
             self.now(),
@@ -119,7 +120,6 @@ class Driver:
         )
         self._current_source: Address | None = None  # the source of the datagram being handled
         self.event_log = MemberEventLog()
-        self.symptoms = Symptoms(self.now())
         self.outgoing = OutgoingStreams(self, self.streams, transport.address.port)
         self._bugs = BugReporter()
         self._timer: trio.CancelScope | None = None

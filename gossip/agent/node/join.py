@@ -219,7 +219,7 @@ class Joins:
         try:
             remote = await self._exchange(to, names, replay=replay)
         except CONTACT_ERRORS as error:
-            self.history.contacted(to, failure_outcome(error), trio.current_time())
+            self.history.contacted(to, failure_outcome(error), trio.current_time(), dial_error(error, to))
             raise
         finally:
             self._contacting.remove(to)

@@ -47,6 +47,7 @@ class _Contacts(NamedTuple):
     outcome: Outcome
     first_at: float
     last_at: float
+    last_error: str
 
 
 class Wait(NamedTuple):
@@ -96,11 +97,16 @@ class ContactHistory:
         current = {address for seed in seeds.names() for address in seeds.addresses(seed)}
         self._contacts = {to: contacts for to, contacts in self._contacts.items() if to in current}
 
-    def contacted(self, to: Address, outcome: Outcome, now: float) -> None:
+    def contacted(self, to: Address, outcome: Outcome, now: float, error: str = "") -> None:
         """Record how a contact with `to` has ended."""
         earlier = self._contacts.get(to)
         first_at = earlier.first_at if earlier and earlier.outcome is outcome else now
-        self._contacts[to] = _Contacts(outcome, first_at, now)
+        self._contacts[to] = _Contacts(outcome, first_at, now, error)
+
+    def last_error(self, to: Address) -> str:
+        """Return why the latest contact with `to` has not succeeded, or "" if it has."""
+        contacts = self._contacts.get(to)
+        return contacts.last_error if contacts else f"{to} has not responded yet"
 
     def to_contact(self, found: Iterable[Address], skipped: Container[Address], now: float) -> list[Address]:
         """Return which of a seed's addresses to contact now. Those that were never tried come first."""

@@ -86,7 +86,8 @@ class StreamHost(Protocol):
 class Streams:
     """Serves incoming streams and opens outgoing ones."""
 
-    def __init__(self, transport: Transport, envelope: Envelope, timeout: float) -> None:
+    def __init__(self, transport: Transport, envelope: Envelope, symptoms: Symptoms, timeout: float) -> None:
+        self._symptoms = symptoms
         self._transport = transport
         self._envelope = envelope
         self._timeout = timeout  # covers the whole exchange, including the reply
@@ -142,7 +143,7 @@ class Streams:
                             sealed = await self._seal(message, slot, reply=False)
                     try:
                         await stream.send_all(sealed)
-                        reply = await self._read(stream, slot, self._envelope.reader(reply=True))
+                        reply = await self._read(stream, slot, self._envelope.reader(reply=True), str(to))
                     except trio.BrokenResourceError as error:
                         raise ConnectionResetError(errno.ECONNRESET, "connection reset by peer") from error
         finally:
@@ -177,7 +178,7 @@ class Streams:
         problem = ""
         message: StreamMessage | None = None
         try:
-            message = await self._read(stream, slot, self._envelope.reader(reply=False))
+            message = await self._read(stream, slot, self._envelope.reader(reply=False), incoming.peer)
         except RemoteProtocolError as error:
             problem = str(error)  # reply below, because the exception keeps all received data alive
         if problem:
@@ -216,13 +217,15 @@ class Streams:
                 host.complain(incoming.peer, f"{type(message).__name__} cannot start a stream")
 
     async def _read(
-        self, stream: trio.SocketStream, slot: ConnectionSlot, reader: StreamReader
+        self, stream: trio.SocketStream, slot: ConnectionSlot, reader: StreamReader, peer: str
     ) -> StreamMessage | None:
         """Return the next message, or None if the peer closed the stream without sending anything."""
         try:
             return await self._read_all(stream, slot, reader)
         except RemoteProtocolError as error:
             self._envelope.refusals.count(error)
+            if reader.is_key_mismatch:
+                self._symptoms.key_error(peer, str(error), trio.current_time())
             raise
 
     async def _read_all(

@@ -78,6 +78,7 @@ class Symptoms:
         self.streams: dict[str, float] = {}  # when each host last opened a stream to this agent
         self.accepted: dict[str, float] = {}  # when each member's host last accepted a TCP ping's connection
         self.complaints: dict[str, PeerErrors] = {}  # by host
+        self.key_errors: dict[str, PeerErrors] = {}  # by host
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
         self.elsewhere: dict[str, tuple[Address, float]] = {}
@@ -106,10 +107,11 @@ class Symptoms:
 
     def complaint(self, peer: str, reason: str, now: float) -> None:
         """Record a protocol error by `peer` (host:port)."""
-        host = peer.rpartition(":")[0]
-        known = self.complaints.pop(host, None)
-        self.complaints[host] = PeerErrors(reason, known.count + 1 if known else 1, now)
-        _drop_oldest(self.complaints)
+        _count_error(self.complaints, peer, reason, now)
+
+    def key_error(self, peer: str, reason: str, now: float) -> None:
+        """Record that `peer` (host:port) is an agent whose encryption does not match this agent's."""
+        _count_error(self.key_errors, peer, reason, now)
 
     def stream(self, peer: str, now: float) -> None:
         """Record that `peer` (host:port) opened a stream to this agent."""
@@ -148,10 +150,18 @@ class Symptoms:
         """Drop the symptoms that are older than `WINDOW`."""
         start = now - WINDOW
         self.complaints = {host: each for host, each in self.complaints.items() if each.at >= start}
+        self.key_errors = {host: each for host, each in self.key_errors.items() if each.at >= start}
         self.conflicts = {name: each for name, each in self.conflicts.items() if each.at >= start}
         self.elsewhere = {name: each for name, each in self.elsewhere.items() if each[1] >= start}
         while self.delays and self.delays[0].at < start:
             self.delays.popleft()
+
+
+def _count_error(errors: dict[str, PeerErrors], peer: str, reason: str, now: float) -> None:
+    host = peer.rpartition(":")[0]
+    known = errors.pop(host, None)
+    errors[host] = PeerErrors(reason, known.count + 1 if known else 1, now)
+    _drop_oldest(errors)
 
 
 def _drop_oldest(kept: dict[str, T]) -> None:

@@ -44,7 +44,8 @@ def doctor(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         diagnosis = client.examine()
         report = query_traffic(client, client.overview(), QUERY_TIMEOUT)
     findings = (*diagnosis.findings, *diagnosis.notices)
-    found = {finding.seen for finding in findings}  # a load balancer also reports its own findings
+    # A load balancer also reports its own findings, without their evidence.
+    found = "\n".join(finding.seen for finding in findings)
     traffic = [line for line in report.lines if line.severity is not Severity.OK and line.text not in found]
     if output_format == "json":
         show_json(_as_json(diagnosis, traffic))
@@ -72,6 +73,8 @@ def _summary(diagnosis: Diagnosis, traffic: Sequence[HealthLine]) -> str:
         return f"{traffic[0].severity}: {examined}; the network works, but see 'gossip status'"
     if not count and diagnosis.notices:
         return f"warning: {examined}; no check failed, but see above"
+    if not count and not diagnosis.examined:
+        return f"healthy: {examined}; without a peer, the network was not checked"
     if not count:
         return f"healthy: {examined}; UDP, full datagrams and TCP get through"
     return f"{counted(count, 'finding')}: {examined}"

@@ -11,6 +11,7 @@ from gossip.ipc.client import Client, KeyChangeError
 from gossip.ipc.protocol import Command
 from gossip.ipc.query_bodies import KeyReport
 from gossip.text.escape import one_line
+from gossip.text.phrases import listed
 
 PROGRESS_TEXTS = {
     Command.INSTALL_KEY: ("Installing key", "installed key"),
@@ -23,7 +24,8 @@ MISSED_CHANGE = {
     Command.REMOVE_KEY: "If they encrypt with this key, they cannot rejoin until you put the new key into "
     "their key files.",
 }
-"""What each change means for a failed member, and what the operator should do."""
+"""What each change means for an absent member, and what the operator should do."""
+MAX_LISTED_MEMBERS = 50
 
 
 @documented(
@@ -70,7 +72,7 @@ def keys(
 
 def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
     with connected(rpc_addr, rpc_auth, doing="listing keys") as client:
-        _warn_about_failed_members(client, "Their keys are not listed.")
+        _warn_about_absent_members(client, "Their keys are not listed.")
         click.echo("==> Asking all members for installed keys...")
         try:
             report, failure = client.change_key(Command.LIST_KEYS), ""
@@ -88,7 +90,7 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
 def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> None:
     doing, done = PROGRESS_TEXTS[command]
     with connected(rpc_addr, rpc_auth, doing=doing[:1].lower() + doing[1:]) as client:
-        _warn_about_failed_members(client, MISSED_CHANGE[command])
+        _warn_about_absent_members(client, MISSED_CHANGE[command])
         click.echo(f"==> {doing} on all members...")
         try:
             report = client.change_key(command, key)
@@ -101,11 +103,13 @@ def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> Non
     click.echo(f"==> Successfully {done}!")
 
 
-def _warn_about_failed_members(client: Client, consequence: str) -> None:
-    """Name the failed members. As in Serf, a key query neither reaches them nor counts them."""
-    failed = sorted(member.name for member in client.members() if member.status == "failed")
-    if failed:
-        click.echo(f"Warning: these members have failed: {one_line(', '.join(failed))}", err=True)
+def _warn_about_absent_members(client: Client, consequence: str) -> None:
+    """Name the members that have failed or left. As in Serf, a key query neither reaches nor counts them."""
+    absent = [member for member in client.members() if member.status in ("failed", "left")]
+    for status in sorted({member.status for member in absent}):
+        names = listed(sorted(each.name for each in absent if each.status == status), MAX_LISTED_MEMBERS)
+        click.echo(f"Warning: these members have {status}: {one_line(names)}", err=True)
+    if absent:
         click.echo(consequence, err=True)
 
 

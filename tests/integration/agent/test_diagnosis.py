@@ -98,18 +98,11 @@ def test_loopback_address_among_remote_members_is_a_finding():
     assert findings_of(replace(WELL, address=replace(WELL.address, host="127.0.0.9")), address=loopback) == []
 
 
-@pytest.mark.parametrize(
-    ("reason", "check"),
-    [
-        ("cannot decrypt message: the peer uses a different key (installed: ab12)", "key"),
-        ("Remote state is encrypted and encryption is not configured", "key"),
-        ("message type 63: no packet carries it", "protocol"),
-    ],
-)
-def test_rejections_distinguish_a_wrong_key_from_an_unknown_peer(reason, check):
-    complaint = PeerErrors(reason, 4, 990.0)
-    assert findings_of(WELL, complaints={address_of("n1").host: complaint}) == [(check, "n1", "n1 -> me")]
-    assert findings_of(WELL, complaints={"192.0.2.1": complaint}) == [(check, "192.0.2.1", "192.0.2.1 -> me")]
+@pytest.mark.parametrize(("host", "peer"), [(address_of("n1").host, "n1"), ("192.0.2.1", "192.0.2.1")])
+def test_rejections_distinguish_a_wrong_key_from_an_unknown_peer(host, peer):
+    errors = {host: PeerErrors("cannot decrypt message", 4, 990.0)}
+    assert findings_of(WELL, complaints=errors) == [("protocol", peer, f"{peer} -> me")]
+    assert findings_of(WELL, complaints=errors, key_errors=errors) == [("key", peer, f"{peer} -> me")]
 
 
 def test_name_conflict_reports_both_addresses():

@@ -6,14 +6,14 @@ import signal
 import pytest
 import trio
 
-from tests.integration.agent.harness import declare_failed, join, running
+from tests.integration.agent.harness import declare_failed, join, running, statuses
 from tests.integration.agent.keys_harness import NEW, OLD, change
 from tests.support import forked
 from tests.support.agents import OURS
-from tests.support.waiting import TIMEOUT, eventually
+from tests.support.waiting import TIMEOUT, eventually, eventually_async
 
 
-async def test_every_step_of_a_rotation_names_a_failed_member():
+async def test_every_step_of_a_rotation_names_the_absent_members():
     async with running("a", "127.1.82.1", encrypt_key=OLD) as a:
 
         async def keys(*words):
@@ -26,8 +26,13 @@ async def test_every_step_of_a_rotation_names_a_failed_member():
         async with running("web-3", "127.1.82.2", encrypt_key=OLD) as other:
             await join(a, other)
         declare_failed(a, "web-3")
+        async with running("web-4", "127.1.82.3", encrypt_key=OLD) as stopped:
+            await stopped.join(str(a.driver.own_address.current))
+            await stopped.leave()
+            await eventually_async(lambda: statuses(a)["web-4"] == "left")
+        expected = "Warning: these members have failed: web-3\nWarning: these members have left: web-4\n"
         for words in (["--list"], ["--install", NEW], ["--use", NEW], ["--remove", OLD]):
-            assert (await keys(*words)).startswith("Warning: these members have failed: web-3\n")
+            assert (await keys(*words)).startswith(expected)
 
 
 def test_single_key_file_gets_the_primary_key(cluster, tmp_path):

@@ -51,7 +51,9 @@ def test_an_agent_alone_is_healthy(tmp_path):
     if findings:  # the machine is busy, and the doctor is right to say so
         assert findings[0].startswith("warning: delay: ")
     else:
-        assert summary == "healthy: o1 examined 0 of 0 live peers; UDP, full datagrams and TCP get through"
+        assert (
+            summary == "healthy: o1 examined 0 of 0 live peers; without a peer, the network was not checked"
+        )
 
 
 @pytest.mark.serf

@@ -3,7 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from gossip.agent.diagnosis.network_faults import MIN_RETURNS, Link, link_fault, silent_seed, unresolved_seed
+from gossip.agent.diagnosis.network_faults import (
+    MIN_RETURNS,
+    Link,
+    failed_join,
+    key_mismatch,
+    link_fault,
+    name_conflict,
+    silent_seed,
+    unresolved_seed,
+)
 from gossip.wire.address import Address
 
 LINK = Link(
@@ -42,3 +51,10 @@ def test_many_silent_addresses_make_one_short_finding():
 
 def test_seed_without_addresses_points_to_the_network_alias():
     assert "network alias" in unresolved_seed("web", "gossip").remedy
+
+
+def test_findings_about_rejected_agents_name_the_cause_without_the_remedy():
+    assert failed_join("a", "lb", "refused").seen == "a is alone, and cannot join its seed lb: refused"
+    assert key_mismatch("a", "b").seen == "a rejects b: the encryption key differs"
+    conflict = name_conflict("b", Address("10.0.0.1", 1), Address("10.0.0.2", 1))
+    assert conflict.seen == "two agents use the name b: 10.0.0.1:1 and 10.0.0.2:1"

@@ -108,3 +108,12 @@ def test_address_that_returns_to_dns_has_no_history(history):
     seeds.resolved({"gossip": ()})
     history.prune(seeds)
     assert history.to_contact([FIRST], (), 0) == [FIRST]
+
+
+def test_last_error_lasts_until_a_contact_succeeds():
+    history = ContactHistory()
+    assert history.last_error(FIRST) == f"{FIRST} has not responded yet"
+    history.contacted(FIRST, Outcome.REJECTED, 0, "refused")
+    assert history.last_error(FIRST) == "refused"
+    history.contacted(FIRST, Outcome.JOINED, 1)
+    assert history.last_error(FIRST) == ""

@@ -100,7 +100,7 @@ class VirtualHost:
     async def view(self):
         self._require_agent()
         me = MemberView("web-1", "alive", dict(self.tags), "10.0.0.1")
-        return ClusterView(me, list(self.others.values()), self.connection)
+        return ClusterView(me, list(self.others.values()), self.connection, self.join_problem)
 
     async def recently_gone(self, _seconds):
         return self.gone_lately

@@ -13,6 +13,7 @@ from gossip.drain.protocol import TAG
 from tests.integration.agent.harness import declare_failed, join, statuses
 from tests.integration.agent.keys_harness import NEW, OLD
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
+from tests.unit.wire.test_key_mismatch import PROBES as SCANNER_PROBES
 
 pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("dns")]
 
@@ -287,4 +288,59 @@ async def test_wrong_key_is_reported_on_both_sides_until_the_symptom_expires(aut
         for agent in (a, b):
             assert [finding.check for finding in (await agent.doctor.examine()).findings] == ["key"]
         await trio.sleep(WINDOW + 1)
+        assert (await a.doctor.examine()).findings == ()
+
+
+@pytest.mark.parametrize(("ours", "theirs"), [(OLD, NEW), (OLD, ""), ("", NEW)])
+async def test_status_shows_a_wrong_key_while_its_agent_keeps_trying(autojump_clock, ours, theirs):
+    async with agent_at("a", A, encrypt_key=ours) as a:
+        async with agent_at("b", B, encrypt_key=theirs, retry_join=(A,)):
+            await trio.sleep(RECENT + 1)
+            assert [finding.check for finding in a.network.summary()] == ["key"]
+        await trio.sleep(RECENT + 1)
+        assert status_text(a) == []
+
+
+@pytest.mark.parametrize("key", ["", OLD])
+async def test_port_scan_and_health_check_leave_the_status_unchanged(autojump_clock, key):
+    async with agent_at("a", A, encrypt_key=key) as a:
+        for probe in SCANNER_PROBES:
+            for kind in (trio.socket.SOCK_STREAM, trio.socket.SOCK_DGRAM):
+                with trio.socket.socket(type=kind) as scanner:
+                    await scanner.connect((A, PORT))
+                    await scanner.send(probe)
+                    await trio.sleep(0.1)
+        assert status_text(a) == []
+        assert [finding.check for finding in (await a.doctor.examine()).findings] == ["protocol"]
+
+
+@pytest.mark.parametrize("is_renamed", [False, True])
+async def test_status_shows_a_cloned_name_until_the_clone_is_renamed_or_gone(autojump_clock, is_renamed):
+    async with pair() as (a, _):
+        async with agent_at("b", C, disable_name_resolution=True) as clone:
+            await clone.join(A)
+            await trio.sleep(3.0)
+        assert status_text(a) == [f"two agents use the name b: {B}:{PORT} and {C}:{PORT}"]
+        if is_renamed:
+            async with agent_at("c", C) as renamed:
+                await renamed.join(A)
+        else:
+            await trio.sleep(RECENT + 1)
+        assert status_text(a) == []
+
+
+async def test_agent_reports_its_last_join_error_until_it_has_joined(autojump_clock):
+    async with agent_at("a", A, retry_join=(A, B)) as a:
+        await trio.sleep(SILENT_AFTER + 1)
+        (finding,) = (await a.doctor.examine()).findings
+        assert finding.seen.endswith(f"seed {B}: dial tcp {B}:{PORT}: connect: connection refused")
+        assert status_text(a) == [a.network.join_problem()] == [finding.seen]
+        async with agent_at("b", B) as b:
+            await join(b, a)
+            assert (status_text(a), a.network.join_problem()) == ([], "")
+
+
+async def test_agent_that_is_its_own_seed_has_no_join_error(autojump_clock):
+    async with agent_at("a", "", retry_join=("127.0.0.1",)) as a:
+        await trio.sleep(1.0)
         assert (await a.doctor.examine()).findings == ()

@@ -185,7 +185,7 @@ async def test_name_conflict_is_logged_once_and_diagnosed_by_a_third_member(auto
         findings = (await b.doctor.examine()).findings
         assert not twin.has_stopped
     (conflict,) = [finding for finding in findings if finding.check == "name"]
-    assert conflict.seen.startswith(f"two agents use the name: {A}:{PORT} and {C}:{PORT};")
+    assert conflict.seen.startswith(f"two agents use the name {conflict.peer}: {A}:{PORT} and {C}:{PORT};")
     lines = logged(caplog, "two agents use the same name", "member", "addr", "other")
     assert set(lines) == {("a", f"{A}:{PORT}", f"{C}:{PORT}"), ("a", f"{C}:{PORT}", f"{A}:{PORT}")}
     assert len(lines) <= 3  # one for each agent
