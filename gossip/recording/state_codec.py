@@ -153,6 +153,7 @@ OPTIONAL_FIELDS: dict[str, dict[str, object]] = {
         "alternate_queues": False,
         "check_names": False,
         "seek_balancer": False,
+        "tolerate_clocks": False,
     },
     "SerfConfig": {"skip_old_events": False},
     "AntiEntropy": {"old_events": None},

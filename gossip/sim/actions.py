@@ -11,7 +11,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from gossip.sim.network import Conditions, Seconds
+from gossip.sim.network import LONGEST, Conditions, Seconds
 
 Names = tuple[str, ...]
 """A selection of hosts. Each item is a host name, a range such as ``n3..n7``, or ``*`` for all hosts."""
@@ -126,6 +126,19 @@ class Jump(Act, frozen=True, tag="clock-jump"):
     seconds: Seconds
 
 
+class StepWallClock(Act, frozen=True, tag="wall-clock"):
+    """Step the wall clocks of `nodes` by `seconds`, which may be negative. The step is never undone."""
+
+    nodes: Names
+    seconds: Annotated[float, Meta(ge=-LONGEST, le=LONGEST)]
+
+
+class LoseAddress(ActWithDuration, frozen=True, tag="lose-address"):
+    """Take the address of `node` away, as when its DHCP lease is lost. The same address returns later."""
+
+    node: str
+
+
 class Partition(ActWithDuration, frozen=True, tag="partition"):
     """Drop all packets between the hosts in `one` and the hosts in `other`.
 
@@ -171,6 +184,8 @@ AnyAction = (
     | Slow
     | Compute
     | Jump
+    | StepWallClock
+    | LoseAddress
     | Partition
     | Link
     | Heal

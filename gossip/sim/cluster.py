@@ -25,6 +25,7 @@ from gossip.sim.host import Host, PauseMode, StopReason
 from gossip.sim.network import Conditions, Latency, Network
 from gossip.sim.schedule import Schedule
 from gossip.sim.trace import Trace
+from gossip.swim.incarnation import first_incarnation
 from gossip.wire.address import Address, pack_address
 from gossip.wire.messages import PushPull
 
@@ -118,8 +119,7 @@ class Cluster:
             pack_address(host.address.host),
             host.address.port,
             host.tags,
-            # Seconds since the start of the run; the real agent uses Unix time.
-            incarnation=1 + int(self.now),
+            incarnation=first_incarnation(1 + self.now + host.wall_offset),
         )
         saved = host.saved if from_snapshot else FIRST_START
         host.node = SerfNode(self.config, me, rng=host.rng, now=now, saved=saved)
@@ -210,7 +210,7 @@ class Cluster:
         self.crash(host)
         moved = self._new_host(host.name, host.tags, address)
         moved.life, moved.seeds = host.life, host.seeds
-        moved.offset = host.offset
+        moved.offset, moved.wall_offset = host.offset, host.wall_offset
         moved.last_now = host.last_now
         self.boot(moved)
         self.rejoin(moved)

@@ -15,6 +15,7 @@ from gossip.sim.actions import (
     Jump,
     LeaveCluster,
     Link,
+    LoseAddress,
     MassRestart,
     Move,
     OperatorCommand,
@@ -24,9 +25,11 @@ from gossip.sim.actions import (
     SendUserEvent,
     SetTags,
     Slow,
+    StepWallClock,
 )
 from gossip.sim.cluster import NO_HOST
 from gossip.sim.host import PauseMode
+from gossip.sim.lost_address import watch_address
 from gossip.sim.network import Conditions, NetworkFault
 
 if TYPE_CHECKING:
@@ -51,6 +54,13 @@ class ActionExecutor:
         match act:
             case Partition() | Link():
                 self._inject_network_fault(act)
+            case LoseAddress():
+                outage = self._inject_network_fault(Partition(one=(act.node,), lasts=act.lasts))
+                watch_address(self._cluster, self._cluster.hosts[act.node], outage)
+            case StepWallClock():
+                for name in self._scenario.expand(act.nodes):
+                    self._cluster.hosts[name].wall_offset += act.seconds
+                    self._cluster.note(name, f"sees its wall clock step by {act.seconds:g} s")
             case Heal():
                 self._cluster.note(NO_HOST, "all links heal")
                 self._cluster.network.lift_all()
@@ -132,7 +142,7 @@ class ActionExecutor:
             case _:
                 assert_never(act)
 
-    def _inject_network_fault(self, act: Partition | Link) -> None:
+    def _inject_network_fault(self, act: Partition | Link) -> NetworkFault:
         scenario = self._scenario
         if isinstance(act, Link):
             sources, targets = scenario.expand(act.sources), scenario.expand(act.targets)
@@ -149,6 +159,7 @@ class ActionExecutor:
         self._cluster.note(NO_HOST, f"begins: {what}")
         self._cluster.network.impose(fault)
         self._end_after(act.lasts, partial(self._lift, fault, what))
+        return fault
 
     def _compute(self, act: Compute) -> None:
         processor = self._cluster.driver.processor

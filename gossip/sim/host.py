@@ -84,6 +84,7 @@ class Host:
         "up_since",
         "waiting",
         "wake_at",
+        "wall_offset",
         "work",
     )
 
@@ -105,6 +106,7 @@ class Host:
         self.down_since = 0.0
         # The host's local time is the simulated time plus `offset`.
         self.offset = 0.0
+        self.wall_offset = 0.0  # the same for its Unix time
         self.last_now = 0.0
         self.wake_at = 0.0  # simulated time of the only valid scheduled wake-up
         # State of process faults.

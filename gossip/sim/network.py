@@ -158,6 +158,10 @@ class Network:
         self._faults.append(fault)
         self._faults_by_link.clear()
 
+    def is_imposed(self, fault: NetworkFault) -> bool:
+        """Return whether `fault` has started and has not ended."""
+        return fault in self._faults
+
     def lift(self, fault: NetworkFault) -> None:
         """End the network fault `fault`, and send the packets that it has held back."""
         if fault not in self._faults:

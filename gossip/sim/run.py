@@ -116,6 +116,7 @@ class ScenarioRun:
             offset = float(int(scenario.clocks * cluster.rng.random()))
             hosts.append(cluster.add(name, tags=tags, offset=offset))
         for host in hosts:
+            host.wall_offset = scenario.unix_time
             cluster.set_seeds(host, [name for name in scenario.seed_names if name != host.name])
         if scenario.start == "agreed":
             for host in hosts:

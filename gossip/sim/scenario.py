@@ -60,6 +60,7 @@ class Scenario(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, om
     retry_interval: Annotated[float, Meta(ge=SHORTEST_INTERVAL, le=LONGEST)] = 30.0
     tags: dict[str, dict[str, str]] = {}  # initial tags, keyed by host or by range of hosts
     clocks: Seconds = 0.0  # maximum offset between the hosts' clocks
+    unix_time: Annotated[int, Meta(ge=0, le=2**32)] = 0  # what the wall clocks show at the start
     encrypt: bool = False
     compress: bool = True
     duration: Seconds = 60.0

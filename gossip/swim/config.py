@@ -82,6 +82,8 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
     check_names: bool = False
     # Try the seeds often after the last load balancer has gone (see `gossip.serf.balancer_search`).
     seek_balancer: bool = False
+    # Accept a restarted member whatever the wall clocks say (see `gossip.swim.incarnation`).
+    tolerate_clocks: bool = False
 
     @classmethod
     def lan(cls) -> "SwimConfig":
@@ -95,6 +97,7 @@ class SwimConfig(Struct, frozen=True, kw_only=True):
             alternate_queues=True,
             check_names=True,
             seek_balancer=True,
+            tolerate_clocks=True,
         )
 
     @classmethod

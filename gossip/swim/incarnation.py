@@ -8,6 +8,9 @@ a new member may be.
 
 This agent starts with the current Unix time as its incarnation, so that each run starts above all of its
 previous runs. Serf agents always start at 1.
+
+A restart can therefore raise an incarnation by any amount. This node's wall clock cannot judge that rise,
+because either member's clock may be wrong. So the rate limit applies only above `LATEST_START`.
 """
 
 from gossip.errors import RemoteProtocolError
@@ -18,7 +21,7 @@ MAX_INCARNATION_RISE = 2**16
 """How far a known member's incarnation may increase within `RISE_WINDOW`.
 
 A real member would reach this limit only by refuting a thousand times per second. At this rate, forged
-messages need 45 days to push a member from the lowest incarnation to the highest.
+messages need 11 days to push a member from `LATEST_START` to the highest incarnation.
 """
 
 RISE_WINDOW = 60.0
@@ -36,6 +39,8 @@ MAX_FIRST_INCARNATION = 2**32 - 2**24
 Unix time stays below this value until the year 2105. The numbers above it are reserved for refutations.
 """
 
+LATEST_START = 3 * 2**30
+"""A member may jump to any incarnation up to this Unix time, which is in the year 2072."""
 
 MIN_TIMESTAMP_INCARNATION = 2**30
 """Incarnations that started from Unix time are above this value.
@@ -98,9 +103,7 @@ def highest_incarnation(member: Member, now: float, present: int = 0) -> int:
     - The member's incarnation at the start of the current `RISE_WINDOW`, plus `MAX_INCARNATION_RISE`.
     - `present` plus `MAX_INCARNATION_RISE`.
 
-    The last value allows for restarts: a restarted member jumps to the current Unix time. The protocol code
-    has no wall clock, so the caller passes `present`, the incarnation that this node would get if it started
-    now.
+    The last value allows for restarts. `present` is the highest incarnation that a member may start with.
     """
     if now - member.rise_since >= RISE_WINDOW:
         member.rise_from, member.rise_since = member.incarnation, now

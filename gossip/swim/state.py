@@ -34,6 +34,7 @@ from gossip.swim.effects import Effect
 from gossip.swim.evidence import Channel, Evidence, Origin, ProbeRecord
 from gossip.swim.incarnation import (
     LAST_INCARNATION,
+    LATEST_START,
     highest_incarnation,
     verify_accusation,
     verify_first,
@@ -335,7 +336,7 @@ class View:
             RemoteProtocolError: the incarnation increases too fast, or the protocol versions are incompatible
                 with the other members.
         """
-        verify_rise(member, alive.incarnation, now, self._incarnation_if_started_now(now))
+        verify_rise(member, alive.incarnation, now, self._latest_start(now))
         alive, encoded = _shared(alive, encoded)
         self._change_versions(member, alive)
         suspicion = self._drop_suspicion(member.name)
@@ -355,15 +356,16 @@ class View:
 
     def _verify_accusation(self, member: Member, incarnation: int, now: float) -> None:
         if member is not self._me:
-            verify_accusation(member, incarnation, now, self._incarnation_if_started_now(now))
+            verify_accusation(member, incarnation, now, self._latest_start(now))
         elif self.is_joining:
             verify_first(member.name, incarnation)
         else:  # No margin is needed here: peers that accepted the message also accept the next incarnation.
-            verify_rise(member, incarnation, now, self._incarnation_if_started_now(now))
+            verify_rise(member, incarnation, now, self._latest_start(now))
 
-    def _incarnation_if_started_now(self, now: float) -> int:
-        """Return the initial incarnation that this node would get if it started now."""
-        return self._first_incarnation + int(now - self._born)
+    def _latest_start(self, now: float) -> int:
+        """Return the highest incarnation that a member may have if it starts now."""
+        own_unix_time = self._first_incarnation + int(now - self._born)
+        return max(own_unix_time, LATEST_START) if self._config.tolerate_clocks else own_unix_time
 
     def _change_versions(self, member: Member, alive: Alive) -> None:
         if alive.versions == member.alive.versions:
@@ -399,7 +401,7 @@ class View:
             raise RemoteProtocolError(
                 f"message about this node at the last incarnation ({accused}): cannot refute"
             )
-        is_highest = accused >= highest_incarnation(self._me, now, self._incarnation_if_started_now(now))
+        is_highest = accused >= highest_incarnation(self._me, now, self._latest_start(now))
         self._set_incarnation(max(self._me.incarnation, accused) + 1, self._me.alive.meta)
         self._health.record_refutation(now)
         self.refutations += 1

@@ -25,6 +25,7 @@ from gossip.agent.service import REPORT_BUG, refuse, surviving_early_reloads
 from gossip.errors import ConfigError, GossipError
 from gossip.serving.log.handlers import logging_to_stderr
 from gossip.serving.readiness import check_ready_fd
+from gossip.serving.thread_limit import ThreadJobs
 from gossip.text.escape import one_line
 from lb.daemon.daemon import open_daemon
 from lb.daemon.fast_start import digest_settings
@@ -97,7 +98,8 @@ def main(
             log.warning(warning)
         try:
             digest = digest_settings({**overrides, **lb_overrides}, lb_config_file)
-            return trio.run(run, settings, SettingsSource(load, digest, handler))
+            with ThreadJobs(queues=False):
+                return trio.run(run, settings, SettingsSource(load, digest, handler))
         # Write these messages through the log handler, because stderr itself could block.
         except ConfigError as error:
             handler.say(f"{PROGRAM}: {one_line(str(error))}")

@@ -16,7 +16,6 @@ from gossip.agent.diagnosis.network_faults import (
     silent_seed,
     unresolved_seed,
 )
-from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.interfaces import UNSPECIFIED, source_towards
 from gossip.agent.node.join import failure_outcome
@@ -27,6 +26,7 @@ from gossip.drain.protocol import TAG
 from gossip.ipc.doctor_bodies import DoctorFinding
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.seeds import SeedKind
+from gossip.system.addresses import is_ipv6
 from gossip.text.phrases import listed, shortened
 from gossip.wire.address import Address
 

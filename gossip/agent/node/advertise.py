@@ -15,12 +15,11 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from ipaddress import ip_address
 
-from gossip.agent.node.interfaces import Row
-from gossip.errors import StartError
+from gossip.system.addresses import CONTAINER_BRIDGES, Row
+from gossip.system.addresses import guess_address as guess_address  # noqa: PLC0414
+from gossip.system.addresses import is_ipv6 as is_ipv6  # noqa: PLC0414
 from gossip.wire.address import Address
 
-CONTAINER_BRIDGES = ("docker", "br-", "podman", "cni", "virbr", "lxcbr", "lxdbr")
-"""Name prefixes of the interfaces that only this host's containers and virtual machines can reach."""
 IPV4_HEAD_START = 10.0
 """Seconds for which a first join does not use a dual-stack seed's IPv6 addresses, once they have a route."""
 
@@ -33,25 +32,6 @@ class Certainty(Enum):
     """A connection to a seed has used the address, but no other member has responded yet."""
     DECIDED = auto()
     """The address is configured, or another member knows it."""
-
-
-def guess_address(candidates: Iterable[Row], *, ipv6: bool, default: str = "") -> str:
-    """Return a private address among this machine's `candidates`, or else a loopback address.
-
-    The family that `ipv6` names is preferred, and then the interface `default`, which has the default route.
-
-    Raises:
-        StartError: there is no such address.
-    """
-
-    def preference(row: Row) -> tuple[bool, bool, bool]:
-        interface, host = row
-        return not ip_address(host).is_loopback, is_ipv6(host) == ipv6, interface == default
-
-    eligible = [row for row in candidates if not ((ip := ip_address(row[1])).is_global or ip.is_link_local)]
-    if not eligible:
-        raise StartError("cannot choose an address to advertise: no private address found (use --advertise)")
-    return max(eligible, key=preference)[1]
 
 
 def adopts_outgoing(certainty: Certainty, local: str, *, is_to_self: bool) -> bool:
@@ -96,11 +76,6 @@ def has_better_join(local: str, concurrent: Iterable[str], advertised: str, *, i
 def listens_on(bound: str, host: str) -> bool:
     """Return whether sockets that are bound to the wildcard `bound` are reachable at the local `host`."""
     return is_ipv6(bound) or not is_ipv6(host)
-
-
-def is_ipv6(host: str) -> bool:
-    """Return whether the IP address `host` is an IPv6 address."""
-    return ":" in host
 
 
 def is_routable(host: str) -> bool:

@@ -19,7 +19,6 @@ from typing import TypeVar
 
 import trio
 
-from gossip.agent.node.advertise import is_ipv6
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.event_log import MemberEventLog
@@ -55,6 +54,7 @@ from gossip.swim.effects import (
     PingFromElsewhere,
     SendPacket,
 )
+from gossip.system.addresses import is_ipv6
 from gossip.wire.address import Address
 from gossip.wire.messages import MessageType, PushPull
 from gossip.wire.serf_messages import SerfMessageType, SerfPushPull

@@ -16,9 +16,13 @@ import select
 from collections import deque
 from contextvars import ContextVar
 from math import inf
+from threading import Thread
 from typing import TYPE_CHECKING, NamedTuple, NoReturn, TypeVar
 
 import trio
+
+from gossip.errors import StartError
+from gossip.serving.thread_limit import ThreadJobs
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -28,6 +32,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 LONGEST_SLEEP = 3600.0
 """Maximum seconds to wait in epoll, which does not accept an infinite timeout."""
+THREAD_RETRY = 0.02
+"""Seconds between two attempts to get a thread while the process limit is used up."""
 BATCH = 64
 """Maximum datagrams to read before running due timers, so that an ack that arrived in time is counted."""
 _DONE = object()
@@ -57,6 +63,7 @@ class HostLoop:
         )  # wakes the loop from Trio's I/O thread
         self._epoll.register(self._wakeup_fd, select.EPOLLIN)
         self._calls: deque[Callable[[], object]] = deque()  # pending Trio scheduler steps
+        self._jobs = ThreadJobs(queues=True)
         self._outcome: Outcome[object] | None = None
         self._served: Served | None = None
         self._unfinished: Iterator[None] | None = None
@@ -73,14 +80,16 @@ class HostLoop:
 
         before = own_loop.set(self)
         try:
+            _require_thread()
             trio.lowlevel.start_guest_run(
                 keep_result,
                 run_sync_soon_threadsafe=self._call_from_thread,
                 run_sync_soon_not_threadsafe=self._calls.append,
                 done_callback=self._end,
             )
-            while self._outcome is None:
-                self._run_once()
+            with self._jobs:
+                while self._outcome is None:
+                    self._run_once()
         finally:
             own_loop.reset(before)
             self._epoll.close()
@@ -117,6 +126,8 @@ class HostLoop:
                 self._failed.set()
         for _ in range(len(self._calls)):
             self._calls.popleft()()
+        if self._jobs.waiting:
+            self._jobs.start_waiting()
 
     def _handle_served(self, served: Served, *, has_datagram: bool) -> None:
         if self._unfinished is not None:
@@ -134,7 +145,8 @@ class HostLoop:
         if self._calls or self._unfinished is not None:
             return 0.0
         deadline = self._served.next_deadline() if self._served is not None else inf
-        return min(max(deadline - self._now(), 0.0), LONGEST_SLEEP)
+        longest = THREAD_RETRY if self._jobs.waiting else LONGEST_SLEEP
+        return min(max(deadline - self._now(), 0.0), longest)
 
     def _call_from_thread(self, call: Callable[[], object]) -> None:
         self._calls.append(call)
@@ -142,6 +154,15 @@ class HostLoop:
 
     def _end(self, outcome: Outcome[object]) -> None:
         self._outcome = outcome
+
+
+def _require_thread() -> None:
+    thread = Thread()
+    try:
+        thread.start()
+    except RuntimeError:
+        raise StartError("cannot start a thread: raise the process limit (TasksMax, --pids-limit)") from None
+    thread.join()
 
 
 own_loop: ContextVar[HostLoop | None] = ContextVar("own_loop", default=None)

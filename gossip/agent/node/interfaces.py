@@ -13,6 +13,7 @@ from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
 from gossip.errors import StartError
+from gossip.system.addresses import Row
 from gossip.wire.address import Address
 
 UNSPECIFIED = ("0.0.0.0", "::")  # noqa: S104 - compared with, not bound to
@@ -21,9 +22,6 @@ MAX_INTERFACES = 256
 _IFREQ = struct.Struct("16sHH4s16x")
 _IF_INET6 = Path("/proc/net/if_inet6")
 _ROUTES, _ROUTES_6 = Path("/proc/net/route"), Path("/proc/net/ipv6_route")
-
-Row = tuple[str, str]
-"""An interface name and one of its IP addresses."""
 
 
 def interface_addresses() -> list[Row]:

@@ -61,8 +61,10 @@ class LineWriter:
             self._lines.append(data)
             self._queued += len(data)
             if self._thread is None:
-                self._thread = threading.Thread(target=self._run, name="log writer", daemon=True)
-                self._thread.start()
+                thread = threading.Thread(target=self._run, name="log writer", daemon=True)
+                with suppress(RuntimeError):  # the process limit is used up: the next line tries again
+                    thread.start()
+                    self._thread = thread
             self._changed.notify_all()
 
     def close(self) -> None:
@@ -72,6 +74,8 @@ class LineWriter:
             self._changed.notify_all()
         if self._thread is not None:
             self._thread.join(FLUSH_TIMEOUT)
+        else:
+            self._run()  # lines are queued only if no thread could start
 
     def _run(self) -> None:
         while chunk := self._next_chunk():

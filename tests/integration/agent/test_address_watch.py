@@ -11,9 +11,10 @@ import trio.testing
 
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.own_address import OwnAddress
-from gossip.agent.tasks.address_watch import EXIT_MOVED, MAX_CHECKS_WITHOUT_ADDRESS, watch_address
+from gossip.agent.tasks.address_watch import EXIT_MOVED, watch_address
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
+from gossip.system.addresses import MAX_CHECKS_WITHOUT_ADDRESS, MAX_LOST_ADDRESSES, WatchedAddress
 from gossip.wire.address import Address, pack_mapped_address
 
 HERE = [("lo", "127.0.0.1"), ("eth0", "10.0.0.1")]
@@ -125,6 +126,10 @@ EVERYWHERE = "0.0.0.0"
         ([HERE, *[ELSEWHERE] * 3, *[HERE] * 3], ["10.0.0.9", "10.0.0.1"]),
         ([HERE, *[GONE] * 9, HERE, *[GONE] * 9], []),
         ([HERE + BRIDGE, *[GONE + BRIDGE] * 9, ELSEWHERE + BRIDGE], ["10.0.0.9"]),
+        ([HERE, *[GONE + BRIDGE] * 9, HERE + BRIDGE], []),
+        ([HERE, HERE + NEW_INTERFACE, *[NEW_INTERFACE] * 9, HERE + NEW_INTERFACE], []),
+        ([HERE, *[NEW_INTERFACE] * 3, *[HERE + NEW_INTERFACE] * 3], ["10.7.0.1", "10.0.0.1"]),
+        ([HERE + ELSEWHERE, *[ELSEWHERE] * 3, ELSEWHERE + HERE], ["10.0.0.9", "10.0.0.1"]),
     ],
 )
 async def test_agent_bound_to_all_addresses_advertises_its_new_address(answers, moves, autojump_clock):
@@ -177,3 +182,13 @@ async def test_address_that_a_join_has_chosen_is_watched(autojump_clock):
     with pytest.raises(EndOfTestError):
         await watch_address(agent, address_sequence(*[HERE + BRIDGE] * 2, *[ELSEWHERE + BRIDGE] * 3), join)
     assert agent.driver.own_address.current.host == "10.0.0.9"
+
+
+@pytest.mark.parametrize(("moves", "returns"), [(MAX_LOST_ADDRESSES, True), (MAX_LOST_ADDRESSES + 1, False)])
+def test_only_the_latest_lost_addresses_are_remembered(moves, returns):
+    watched = WatchedAddress("10.0.0.1", HERE, may_move=True)
+    for number in range(moves):
+        for _ in range(3):
+            watched.check([("eth0", f"10.0.1.{number}")])
+    watched.check([*HERE, ("eth0", watched.host)])
+    assert (watched.host == "10.0.0.1") is returns

@@ -56,6 +56,7 @@ def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule()
         alternate_queues=False,
         check_names=False,
         seek_balancer=False,
+        tolerate_clocks=False,
         suspicion_mult=5,
         confirmations=3,
         memberlist_gossip=True,

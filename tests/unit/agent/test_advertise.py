@@ -6,12 +6,12 @@ from gossip.agent.node.advertise import (
     Certainty,
     adopts_incoming,
     adopts_outgoing,
-    guess_address,
     has_better_join,
     listens_on,
     second_choices,
 )
 from gossip.errors import StartError
+from gossip.system.addresses import guess_address
 from gossip.wire.address import Address
 
 UNSUITABLE = [

@@ -41,6 +41,7 @@ class VirtualHost:
         self.on_command = lambda: None
         self.probe_warning = ""
         self.is_agent_up, self.connection, self.has_output = True, 0, True
+        self.join_problem = ""
         self.gone_lately = set()
         self._command_ends = None
         self._timers = []

@@ -76,6 +76,7 @@ def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
     assert SwimConfig.lan() == SwimConfig(
         check_names=True,
         seek_balancer=True,
+        tolerate_clocks=True,
         verifiers=VERIFIERS,
         fast_gossip_rate=2,
         direct_rate=2560,

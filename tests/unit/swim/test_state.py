@@ -7,7 +7,13 @@ from gossip.swim.config import SwimConfig
 from gossip.swim.detector import VerdictDue
 from gossip.swim.effects import MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Evidence, ProbeRecord
-from gossip.swim.incarnation import LAST_INCARNATION, MAX_FIRST_INCARNATION, MAX_INCARNATION_RISE, RISE_WINDOW
+from gossip.swim.incarnation import (
+    LAST_INCARNATION,
+    LATEST_START,
+    MAX_FIRST_INCARNATION,
+    MAX_INCARNATION_RISE,
+    RISE_WINDOW,
+)
 from gossip.swim.member import Member
 from gossip.swim.state import EVICTION_INTERVAL, MAX_FORMER_ADDRESSES, SuspicionEnds
 from gossip.swim.suspicion import UNKNOWN_REPORTER
@@ -809,6 +815,16 @@ def test_a_refutation_just_above_the_incarnation_limit_is_accepted(claim):
     rig = make_rig("n1", "n2")
     rig.receive(claim(MAX_INCARNATION_RISE, "n1", "n2"), alive("n1", MAX_INCARNATION_RISE + 1))
     assert rig.member("n1").row() == row("n1", MAX_INCARNATION_RISE + 1)
+
+
+@pytest.mark.parametrize("name", [ME, "n1"])
+@pytest.mark.parametrize("claim", MESSAGE_FACTORIES)
+def test_the_incarnation_limit_does_not_depend_on_our_clock(claim, name):
+    rig = make_rig("n1", "n2", config=SwimConfig(tolerate_clocks=True))
+    rig.receive(claim(LATEST_START + MAX_INCARNATION_RISE + 1, name, "n2"))
+    assert rig.member(name).incarnation == 1
+    rig.receive(claim(LATEST_START, name, "n2"))
+    assert rig.member(name).incarnation >= LATEST_START
 
 
 def test_a_confirmation_far_above_the_known_incarnation_is_not_gossiped():

@@ -6,9 +6,9 @@ import trio
 from gossip.agent import startup
 from gossip.agent.node.advertise import IPV4_HEAD_START
 from gossip.agent.node.seed_checks import CHECK_INTERVAL
-from gossip.agent.tasks.address_watch import MISSED_CHECKS
 from gossip.agent.tasks.startup_join import REJOIN_WARN_AFTER
 from gossip.serf.effects import UserEventReceived
+from gossip.system.addresses import MISSED_CHECKS
 from tests.integration.agent.harness import join, statuses
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
 
