@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.agent.keys import configured_keys
-from gossip.agent.node.advertise import guess_address, is_ipv6, listens_on
+from gossip.agent.node.advertise import listens_on
 from gossip.agent.node.driver import Driver
 from gossip.agent.node.envelope import Envelope
 from gossip.agent.node.interfaces import (
@@ -45,6 +45,7 @@ from gossip.serving.listener import (
 from gossip.serving.resolve import resolve
 from gossip.swim.config import SwimConfig
 from gossip.swim.incarnation import first_incarnation
+from gossip.system.addresses import guess_address, is_ipv6
 from gossip.wire.address import Address, pack_address, pack_mapped_address
 from gossip.wire.keyring import Keyring
 

@@ -15,9 +15,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from ipaddress import ip_address
 
-from gossip.system.addresses import CONTAINER_BRIDGES, Row
-from gossip.system.addresses import guess_address as guess_address  # noqa: PLC0414
-from gossip.system.addresses import is_ipv6 as is_ipv6  # noqa: PLC0414
+from gossip.system.addresses import CONTAINER_BRIDGES, Row, is_ipv6
 from gossip.wire.address import Address
 
 IPV4_HEAD_START = 10.0

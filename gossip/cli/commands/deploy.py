@@ -111,7 +111,7 @@ check_option = path_option(
     metavar="NAME",
     help="Name of the version that COMMAND installs. It stops once it has failed on max_unavailable hosts.",
 )
-@click.option("--force", is_flag=True, help="Deploy even if the release has been stopped.")
+@click.option("--force", is_flag=True, help="Deploy even if the release is stopped or the agent cannot join.")
 @check_option
 @duration_option(
     "--soak", "0s", "Watch the new release for this long, and drain it if it fails more than its peers."

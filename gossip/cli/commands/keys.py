@@ -54,7 +54,7 @@ def keys(
 ) -> None:
     """List or change the encryption keys of all members.
 
-    To rotate a key, install the new key, use it, and then remove the old key. A failed member misses
+    To rotate a key, install the new key, use it, and then remove the old key. A stopped member misses
     the change, so the command names such members first.
     """
     given = {Command.INSTALL_KEY: install, Command.USE_KEY: use, Command.REMOVE_KEY: remove}
