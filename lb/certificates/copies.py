@@ -19,7 +19,7 @@ from gossip.system.safe_read import read_bounded
 from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.certificates.pairing import pair_up
 from lb.certificates.pem import KeyPair
-from lb.certificates.published import Certificate, Origin
+from lb.certificates.published import Certificate, Origin, Trust
 from lb.certificates.temporary import new_temporary_pair
 
 MAX_UNUSED_FILES = 1000
@@ -38,13 +38,15 @@ class Copies:
 
     def describe(self, pair: KeyPair, source: str = "", origin: Origin = Origin.OPERATOR) -> Certificate:
         """Return the certificate of `pair`, with the path that its combined file has or will have."""
+        # An authority sends the whole chain, but may leave out the root (RFC 8555, section 9.1).
+        is_from_root = origin is Origin.ORDERED and pair.trust is Trust.NO_ISSUER
         return Certificate(
             path=self.directory / f"{hashlib.sha256(pair.pem).hexdigest()[:32]}.pem",
             names=pair.names,
             not_before=pair.not_before,
             not_after=pair.not_after,
             key_type=pair.key_type,
-            trust=pair.trust,
+            trust=Trust.CHAINED if is_from_root else pair.trust,
             origin=origin,
             source=source,
         )

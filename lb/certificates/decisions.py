@@ -139,10 +139,7 @@ def _missing_peers(situation: Situation, host: str) -> tuple[str, ...]:
 
 def _is_known_to_be_rejected(certificate: Certificate, now: float) -> bool:
     """Return whether clients reject an ordered certificate. The operator's certificate is their choice."""
-    if certificate.origin is Origin.OPERATOR:
-        return False
-    # Clients may know the issuer of a certificate that comes without a chain.
-    return not certificate.is_valid_at(now) or certificate.trust < Trust.NO_ISSUER
+    return certificate.origin is Origin.ORDERED and not certificate.is_trusted_at(now)
 
 
 def _hosts_in_need(situation: Situation) -> tuple[str, ...]:

@@ -87,6 +87,8 @@ class Ordering:
                 nursery.start_soon(self._announce, agent, challenges)
             if await trio.to_thread.run_sync(_note_settings, self._directory / SETTINGS_DIGEST_NAME, acme):
                 self.retry()
+                if self._hosts:
+                    await orders.update_account()
             with trio.move_on_after(JOIN_TIMEOUT):
                 await _wait_for_cluster(agent, JOIN_POLL_INTERVAL)
             await orders.run()

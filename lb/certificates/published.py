@@ -104,6 +104,7 @@ class CertificateSet(Struct, frozen=True):
     problems: tuple[str, ...] = ()  # one sentence for each
     unused: tuple[tuple[str, str], ...] = ()  # each other file that is not served, and the reason
     automatic_hosts: tuple[str, ...] = ()  # the hosts whose certificates gossip-lb orders
+    authority: str | None = None  # the URL of its ACME directory
     failed_orders: tuple[FailedOrder, ...] = ()
     delayed_redirects: tuple[DelayedRedirect, ...] = ()
 

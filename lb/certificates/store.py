@@ -181,6 +181,7 @@ def _explain(served: Sequence[Certificate], situation: Situation, inventory: Inv
         tuple(f"{path}: {problem}" for path, problem in sorted(problems.items())),
         tuple((str(path), reason) for path, reason in sorted(unused.items())),
         hosts_to_order(situation),
+        situation.settings.acme.directory_url if situation.settings.acme else None,
     )
 
 

@@ -157,6 +157,7 @@ def _certificates(status: CommandStatus) -> list[str]:
     texts = [
         *(f"PROBLEM: {problem}" for problem in report.problems),
         *(f"NO CERTIFICATE: {host} has a route, but no certificate" for host in report.uncovered_hosts),
+        *(f"{host}: {reason}" for host, reason in report.not_ordered.items()),
         *(f"{', '.join(each.names)}: {each.text}" for each in report.certificates),
     ]
     return [line for text in texts or ["none"] for line in paragraph(text, "  ", "    ")]

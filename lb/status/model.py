@@ -175,6 +175,7 @@ class CertificateReport(Struct, frozen=True):
     certificates: tuple[Expiry, ...]
     problems: tuple[str, ...]
     uncovered_hosts: tuple[str, ...]
+    not_ordered: Annotated[Mapping[str, str], _doc("Why acme_email does not apply to an uncovered host")] = {}
 
 
 class BalancerStatus(Struct, frozen=True, kw_only=True):

@@ -49,8 +49,10 @@ def stored(storage, name):
     return json.loads(path.read_bytes())["content"]
 
 
-def test_acme_account_keeps_its_key(storage):
-    assert storage.account_key() == stored(storage, "account")["key"]
+@pytest.mark.parametrize("eab_kid", ["", "kid-1"])
+def test_acme_account_keeps_its_key_until_the_binding_changes(storage, eab_kid):
+    assert storage.account_key(eab_kid) == stored(storage, "account")["key"]
+    assert storage.account_key("kid-2") != stored(storage, "account")["key"]
 
 
 @pytest.mark.parametrize(("host", "part"), [(ISSUED, "certificate"), (PENDING, "order")])

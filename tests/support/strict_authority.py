@@ -61,6 +61,7 @@ class Response(NamedTuple):
 class Account:
     key: JWK
     status: str = "valid"
+    contact: list[str] = field(default_factory=list)
 
     @property
     def thumbprint(self) -> str:
@@ -104,6 +105,7 @@ class StrictAuthority:
         bindings: the keys of external accounts by key ID. Each works once. None if no binding is required.
         hangs: "validation" or "finalization" if the first order never gets beyond that step.
         revokes: how many of the first certificates are revoked as soon as they are issued.
+        failed_challenge: the status of a failed challenge, if its order is to stay pending as with Caddy.
         requests: the resource of each request so far.
     """
 
@@ -113,6 +115,7 @@ class StrictAuthority:
         self.before: Callable[[str], object] = lambda _resource: None
         self.bindings: dict[str, bytes] | None = None
         self.hangs, self.revokes = "", 0
+        self.failed_challenge: str | None = None
         self.has_renewal_info = True
         self.limits = AuthorityLimits()
         self.accounts: dict[str, Account] = {}  # by URL
@@ -176,6 +179,9 @@ class StrictAuthority:
             raise ProblemError(400, "accountDoesNotExist", f"no account {header.kid}")
         self._verify(message, account.key, f"{resource}/{argument}".rstrip("/"))
         _require_valid(account)
+        if resource == "account":
+            account.contact = _checked_contact(payload)
+            return Response({"status": account.status, "contact": account.contact})
         if resource == "new-order":
             return self._new_order(account, payload)
         order = next(
@@ -210,21 +216,22 @@ class StrictAuthority:
     def _new_account(self, key: JWK, payload: dict, address: str) -> Response:
         url = self._account_url(key)
         if (existing := self.accounts.get(url)) is not None:
+            if "externalAccountBinding" in payload:
+                raise ProblemError(400, "malformed", "the binding is used up")
             # Let's Encrypt rejects the key of an account that has ended. RFC 8555 also allows its status.
             if existing.status != "revoked":
                 _require_valid(existing)
-            return Response({"status": existing.status}, 200, {"Location": url})
+            return Response({"status": existing.status, "contact": existing.contact}, 200, {"Location": url})
         if payload.get("onlyReturnExisting"):
             raise ProblemError(400, "accountDoesNotExist", "no account has this key")
         if not payload.get("termsOfServiceAgreed"):
             raise ProblemError(400, "malformed", "the terms of service are not accepted")
-        if any(contact.endswith(_FORBIDDEN_CONTACTS) for contact in payload.get("contact", ())):
-            raise ProblemError(400, "invalidContact", "the contact address has a forbidden domain")
+        contact = _checked_contact(payload)
         if self.bindings is not None:
             self._use_binding(key, payload.get("externalAccountBinding"))
         self.limits.new_account(address, time.time())
-        self.accounts[url] = Account(key)
-        return Response({"status": "valid"}, 201, {"Location": url})
+        self.accounts[url] = Account(key, contact=contact)
+        return Response({"status": "valid", "contact": contact}, 201, {"Location": url})
 
     def _use_binding(self, key: JWK, encoded: dict | None) -> None:
         if encoded is None:
@@ -286,6 +293,8 @@ class StrictAuthority:
 
     def _describe_challenge(self, order: Order) -> dict:
         status = "invalid" if order.status == "invalid" else order.authorization
+        if order.error and self.failed_challenge:
+            status = self.failed_challenge
         body = {"type": "http-01", "url": self._url_of("challenge", order), "token": order.token}
         return body | {"status": status} | ({"error": order.error} if order.error else {})
 
@@ -299,7 +308,7 @@ class StrictAuthority:
             if received != f"{order.token}.{account}":
                 order.error = ProblemError(403, "unauthorized", f"{order.name}: invalid response").document
         if order.error:
-            order.status = order.authorization = "invalid"
+            order.status = order.authorization = "pending" if self.failed_challenge else "invalid"
             self.limits.validation_failed(account, order.name, time.time())
         else:
             order.status, order.authorization = "ready", "valid"
@@ -342,6 +351,13 @@ class StrictAuthority:
 
     def _url_of(self, resource: str, order: Order) -> str:
         return f"{self.base}/{resource}/{order.token}"
+
+
+def _checked_contact(payload: dict) -> list[str]:
+    contact = payload.get("contact", [])
+    if any(each.endswith(_FORBIDDEN_CONTACTS) for each in contact):
+        raise ProblemError(400, "invalidContact", "the contact address has a forbidden domain")
+    return contact
 
 
 def _require_valid(account: Account) -> None:

@@ -47,12 +47,13 @@ POLL_TIMEOUT = timedelta(seconds=90)
 OVERDUE_POLL_TIMEOUT = timedelta(seconds=10)
 MAX_NONCE_ATTEMPTS = 15
 """The library sends a request twice in each attempt."""
-REGISTRATION_RETRY_DELAY = 1.0
+POLL_INTERVAL = 1.0
+_VALIDATION_ADVICE = "check the DNS record of the name, and that port 80 is open"
 _NOT_FINALIZED = (acme_messages.STATUS_PENDING, acme_messages.STATUS_READY)
 _RESUMABLE = (*_NOT_FINALIZED, acme_messages.STATUS_PROCESSING, acme_messages.STATUS_VALID)
 _ENDED = ("deactivated", "revoked")
 _BINDING_PROBLEMS = ("externalAccountRequired", "unauthorized", "malformed")
-_ORDER_IS_GONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
+_REJECTIONS = (HTTPStatus.BAD_REQUEST, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND)
 
 
 class AttemptError(Exception):
@@ -61,6 +62,10 @@ class AttemptError(Exception):
     def __init__(self, kind: str, reason: str) -> None:
         super().__init__(reason)
         self.failure = Failure(kind, reason)
+
+
+class ValidationError(AttemptError):
+    """The authority has tried to validate the name, and has failed."""
 
 
 class NewOrder(acme_messages.NewOrder):
@@ -124,6 +129,11 @@ class Network(ClientNetwork):
         waits = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
         return self.last_response.status_code in waits
 
+    def is_rejected(self, error: Exception) -> bool:
+        """Return whether the last request, which has raised `error`, would fail again if it were repeated."""
+        is_bad_nonce = isinstance(error, acme_messages.Error) and error.code == "badNonce"
+        return not is_bad_nonce and self.last_response.status_code in _REJECTIONS
+
     def retry_after(self) -> float:
         """Return the seconds for which the last response tells the client to wait after an error."""
         if not self.is_told_to_wait:
@@ -143,27 +153,29 @@ class Account:
 
     def log_in(self) -> None:
         """Make the network sign its requests as the account."""
-        try:
-            self._create()
-        except ConfigError as error:
-            if not self._find():  # only a new account needs the binding's key
-                raise AttemptError("binding", str(error)) from None
-        except acme_messages.Error as error:
-            # An account that has ended and a binding that is wrong or used up get the same error.
-            if error.code != "unauthorized" or not self._find():
-                raise self._with_advice(error) from None
-
-    def _create(self) -> None:
+        if self._find():
+            return
         registration = acme_messages.NewRegistration.from_data(
             email=self._settings.email, external_account_binding=self._binding(), terms_of_service_agreed=True
         )
         try:
             self._register(registration)
         except acme_messages.Error as error:
-            if error.code != "serverInternal" or self._network.retry_after():
+            if self._network.is_told_to_wait:
                 raise
-            time.sleep(REGISTRATION_RETRY_DELAY)  # the order of another name may be creating the account
-            self._register(registration)
+            time.sleep(POLL_INTERVAL)  # the order of another name may be creating the account
+            if not self._find():
+                raise self._with_advice(error) from None
+
+    def update_contact(self) -> None:
+        """Give the account the configured email address, unless it has that address. Call `log_in` first."""
+        account, wanted = (
+            self._network.account,
+            acme_messages.Registration.from_data(email=self._settings.email),
+        )
+        assert account is not None, "not logged in"
+        if account.body.emails != wanted.emails:
+            self._network.post(account.uri, wanted, new_nonce_url=self._client.directory["newNonce"])
 
     def _binding(self) -> dict[str, Any] | None:
         if not self._settings.eab_kid:
@@ -180,6 +192,8 @@ class Account:
         except acme_messages.Error as error:
             if error.code == "unauthorized":
                 self._end(_problem_text(error))
+            if not self._network.is_rejected(error):
+                raise
             return False
         return True
 
@@ -188,10 +202,12 @@ class Account:
             self._client.new_account(registration)
         except errors.ConflictError as existing:
             body = acme_messages.Registration()
+            with suppress(ValueError):  # the response may be empty
+                found = self._network.last_response.json()
+                body = acme_messages.Registration(contact=found.get("contact") or ())
+                if found.get("status") in _ENDED:
+                    self._end(f"it is {found['status']}")
             self._network.account = acme_messages.RegistrationResource(uri=existing.location, body=body)
-            with suppress(ValueError):  # an empty response has no status
-                if (status := self._network.last_response.json().get("status")) in _ENDED:
-                    self._end(f"it is {status}")
 
     def _end(self, reason: str) -> NoReturn:
         self._parent.report(AccountEnded())
@@ -224,8 +240,15 @@ class Session:
     def run(self) -> None:
         """Do what the request asks for. A new certificate gets its renewal information at once."""
         chain = self._request.chain
+        account = Account(self._parent, self._client, self._network)
+        if self._request.is_account_update:
+            account.log_in()
+            account.update_contact()
+            return
         if self._request.order is not None:
-            Account(self._parent, self._client, self._network).log_in()
+            account.log_in()
+            with suppress(errors.Error):  # a rejected address must not let the certificate expire
+                account.update_contact()
             chain = self._obtain(self._request.order)
             self._report_certificate(chain)
         suggested, check_at = self._client.renewal_time(chain.encode())
@@ -281,41 +304,64 @@ class Session:
         try:
             body = self._fetch_order(url)
         except (acme_messages.Error, errors.ClientError) as error:
-            is_bad_nonce = isinstance(error, acme_messages.Error) and error.code == "badNonce"
-            if is_bad_nonce or self._network.last_response.status_code not in _ORDER_IS_GONE:
+            if not self._network.is_rejected(error):
                 raise
             return None
+        if body.status == acme_messages.STATUS_PENDING and self._has_failed_validation(body):
+            self._invalidate(url)  # it stays pending, but the authority may never validate it again
+            return None
         return self._complete(url, body, csr, timeout) if body.status in _RESUMABLE else None
+
+    def _has_failed_validation(self, order: acme_messages.Order) -> bool:
+        return any(_validation_error(self._fetch_authorization(uri)) for uri in order.authorizations)
 
     def _resume_overdue(self, url: str, csr: bytes) -> str | None:
         """Give the order a last try, because its certificate may exist. Return None to replace the order."""
         try:
             return self._resume(url, csr, OVERDUE_POLL_TIMEOUT)
         except Exception as error:
-            if isinstance(error, errors.ValidationError) or self._network.is_told_to_wait:
+            if isinstance(error, ValidationError) or self._network.is_told_to_wait:
                 raise
-        with suppress(Exception):
-            self._invalidate(url)
+        self._invalidate(url)
         return None
 
     def _invalidate(self, url: str) -> None:
-        """Make an order invalid that is not finalized. The authority would return it as the new order."""
-        body = self._fetch_order(url)
-        if body.status in _NOT_FINALIZED:
-            for uri in body.authorizations:
-                self._post(uri, acme_messages.UpdateAuthorization(status="deactivated"))
+        """Try to make an unfinalized order invalid. The authority would return it as the new order."""
+        with suppress(Exception):
+            body = self._fetch_order(url)
+            if body.status in _NOT_FINALIZED:
+                for uri in body.authorizations:
+                    self._post(uri, acme_messages.UpdateAuthorization(status="deactivated"))
 
     def _complete(self, url: str, body: acme_messages.Order, csr: bytes, timeout: timedelta) -> str:
         """Take the steps that the order at `url` lacks, and return its certificate chain."""
         order = acme_messages.OrderResource(body=body, uri=url, authorizations=[], csr_pem=csr)
         if body.status == acme_messages.STATUS_PENDING:
             for uri in body.authorizations:
-                self._answer(acme_messages.Authorization.from_json(self._post(uri).json()))
-            order = self._client.poll_authorizations(order, _deadline(timeout))
+                self._validate(uri, timeout)
         self._parent.report(ValidationPassed())
         if body.status in _NOT_FINALIZED:
             order = self._client.begin_finalization(order)
         return str(self._client.poll_finalization(order, _deadline(timeout)).fullchain_pem)
+
+    def _validate(self, url: str, timeout: timedelta) -> None:
+        """Answer the challenge of the authorization at `url`, and wait until the authorization is valid."""
+        authorization = self._fetch_authorization(url)
+        deadline = time.monotonic() + timeout.total_seconds()
+        with suppress(requests.ReadTimeout):  # Caddy responds only when its own request has ended
+            self._answer(authorization)
+            while time.monotonic() < deadline:
+                authorization = self._fetch_authorization(url)
+                if authorization.status == acme_messages.STATUS_VALID:
+                    return
+                if error := _validation_error(authorization):
+                    raise error
+                time.sleep(POLL_INTERVAL)
+        raise AttemptError("timeout", f"the authority did not finish the validation ({_VALIDATION_ADVICE})")
+
+    def _fetch_authorization(self, url: str) -> acme_messages.Authorization:
+        found: acme_messages.Authorization = acme_messages.Authorization.from_json(self._post(url).json())
+        return found
 
     def _fetch_order(self, url: str) -> acme_messages.Order:
         order: acme_messages.Order = acme_messages.Order.from_json(self._post(url).json())
@@ -332,15 +378,30 @@ class Session:
         if not offered:
             raise errors.Error("the authority offers no HTTP-01 challenge")
         response, key_authorization = offered[0].response_and_validation(self._network.account_key)
-        if offered[0].status == acme_messages.STATUS_PENDING:  # otherwise an earlier attempt has answered
+        is_answered = offered[0].status != acme_messages.STATUS_PENDING  # by an earlier attempt
+        if not is_answered or offered[0].error is not None:
             self._parent.report(ChallengeReceived(key_authorization))
             self._client.answer_challenge(offered[0], response)
+
+
+def _validation_error(authorization: acme_messages.Authorization) -> ValidationError | None:
+    """Return why the validation has failed. The authorization may stay pending (RFC 8555, section 8.2)."""
+    for challenge in authorization.challenges or ():
+        if challenge.error is not None and challenge.status != acme_messages.STATUS_VALID:
+            advice = "" if challenge.error.code == "caa" else f" ({_VALIDATION_ADVICE})"
+            return ValidationError(
+                challenge.error.code or "rejected", _problem_text(challenge.error) + advice
+            )
+    if authorization.status in _RESUMABLE:
+        return None
+    return ValidationError("rejected", f"the validation has failed ({_VALIDATION_ADVICE})")
 
 
 def describe(error: Exception, request: Request, response: requests.Response) -> Failure:
     """Return the reason for `error`, in the authority's own words where it has given any."""
     url = request.settings.directory_url
-    if (problem := _problem_in(error)) is not None:
+    problem = error.error if isinstance(error, errors.IssuanceError) else error
+    if isinstance(problem, acme_messages.Error):
         return Failure(problem.code or "rejected", _problem_text(problem))
     if isinstance(error, requests.Timeout):
         return Failure("timeout", f"{url} did not respond within {REQUEST_TIMEOUT} s")
@@ -352,15 +413,6 @@ def describe(error: Exception, request: Request, response: requests.Response) ->
     if response.status_code and not response.ok:
         return Failure("rejected", f"{response.url} responded with {response.status_code} {response.reason}")
     return Failure("unexpected", f"cannot use {url}: {type(error).__name__}: {error}")
-
-
-def _problem_in(error: Exception) -> acme_messages.Error | None:
-    if isinstance(error, errors.ValidationError):
-        offered = (each for failed in error.failed_authzrs for each in failed.body.challenges)
-        return next((each.error for each in offered if each.error is not None), None)
-    if isinstance(error, errors.IssuanceError):
-        return error.error
-    return error if isinstance(error, acme_messages.Error) else None
 
 
 def _problem_text(problem: acme_messages.Error) -> str:
@@ -385,6 +437,8 @@ def main() -> None:
         Session(parent, network).run()
     except AttemptError as error:
         parent.report(Failed(error.failure))
+    except ConfigError as error:  # from `read_eab_key`
+        parent.report(Failed(Failure("binding", str(error))))
     except Exception as error:
         parent.report(Failed(describe(error, parent.request, network.last_response), network.retry_after()))
 

@@ -18,10 +18,11 @@ class Request(Struct, frozen=True):
 
     settings: AcmeSettings
     account_key: str
-    host: str
-    order: Order | None
-    chain: str  # "" if the name has no certificate yet
+    host: str = ""
+    order: Order | None = None
+    chain: str = ""  # "" if the name has no certificate yet
     is_overdue: bool = False  # create a new order unless `order` can be completed at once
+    is_account_update: bool = False  # only create the account, or update its email address
 
 
 class AccountEnded(Struct, frozen=True, tag=True):

@@ -1,6 +1,7 @@
 """Runs the tasks that `scheduler` plans, and stores each of their steps."""
 
 import logging
+import os
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -66,7 +67,7 @@ class Orders:
         self._blocked: dict[str, _Blocked] = {}
         self._running: set[str] = set()
         self._is_retry_requested = False
-        self._to_retry: set[str] = set()  # names whose backoff ends when they are loaded and idle
+        self._to_retry: set[str] = set()  # names that are read again when idle, and whose backoff then ends
         self._account_lock = trio.Lock()
         self._changed = trio.Event()
 
@@ -79,6 +80,7 @@ class Orders:
         """Start an attempt for each wanted name that has failed, as soon as the authority's limits allow.
 
         An attempt that is running may have begun before the repair, so it is repeated if it fails.
+        The records are read again, so a deleted certificate is replaced.
         """
         self._is_retry_requested = True
         self._changed.set()
@@ -97,14 +99,34 @@ class Orders:
         next_attempt = scheduler.next_attempt(self._records, host, time.time())
         return FailedOrder(host, failure.kind, failure.reason, next_attempt)
 
+    async def update_account(self) -> None:
+        """Send a changed binding or email address to the authority. After a failure, each order does so."""
+
+        async def handle(step: messages.Step) -> None:
+            if isinstance(step, messages.Failed):
+                raise ClientError(one_line(step.failure.reason)[:MAX_REASON_LENGTH])
+
+        try:
+            key = await self._account_key()
+            await run_client(messages.Request(self._settings, key, is_account_update=True), handle)
+        except (StorageError, ClientError) as error:
+            log.warning("cannot update the ACME account", extra={"reason": str(error)})
+
+    async def _account_key(self) -> str:
+        async with self._account_lock:
+            return await trio.to_thread.run_sync(self._storage.account_key, self._settings.eab_kid)
+
     async def run(self) -> None:
         """Start tasks when they are due, until cancelled."""
+        with suppress(StorageError):  # the first task reports it
+            await self._account_key()  # records the binding of an older version's account before it changes
         await trio.to_thread.run_sync(self._delete_obsolete_records)
         async with trio.open_nursery() as nursery:
             while True:
                 self._changed = trio.Event()
                 for host in self._unblocked_hosts():
-                    await self._load(host)
+                    if host not in self._records:
+                        await self._load(host)
                 await self._end_backoffs()
                 now = time.time()
                 loaded = [host for host in self._unblocked_hosts() if host in self._records]
@@ -132,11 +154,10 @@ class Orders:
                         path.unlink()
 
     async def _load(self, host: str) -> None:
-        if host in self._records:
-            return
         try:
             self._records[host] = await trio.to_thread.run_sync(self._read_record, host)
         except StorageError as error:
+            self._records.pop(host, None)
             self._block(host, error)
         else:
             self._blocked.pop(host, None)
@@ -155,8 +176,11 @@ class Orders:
 
     async def _end_backoffs(self) -> None:
         if self._is_retry_requested:
-            self._is_retry_requested, self._to_retry = False, set(self._hosts)
+            self._is_retry_requested, self._to_retry = False, {*self._hosts, *self._records}
         for host in self._to_retry.intersection(self._records) - self._running:
+            await self._load(host)
+            if host not in self._records:
+                continue
             self._to_retry.discard(host)
             record = scheduler.retry_now(self._records[host], time.time())
             if record != self._records[host]:
@@ -179,8 +203,7 @@ class Orders:
 
     async def _begin(self, host: str, task: Task) -> messages.Request:
         """Store the start of `task`, and return the request for the client."""
-        async with self._account_lock:
-            account_key = await trio.to_thread.run_sync(self._storage.account_key)
+        account_key = await self._account_key()
         record = self._records[host]
         if task is Task.ORDER:
             await self._challenges.require_ready()
@@ -237,6 +260,10 @@ class Orders:
         await self._store(host, scheduler.renewal_checked(record, None, scheduler.CHECK_INTERVAL, now))
 
     async def _store(self, host: str, record: Record) -> None:
+        path = self._storage.path_of(host)
+        if self._records[host].certificate and not await trio.to_thread.run_sync(os.path.exists, path):
+            self._to_retry.add(host)  # the key may have leaked, so it must not be written back
+            raise StorageError(f"{path} is missing")
         await trio.to_thread.run_sync(self._storage.save, host, record)
         self._records[host] = record
 

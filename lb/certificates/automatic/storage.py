@@ -16,6 +16,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from gossip.errors import ConfigError, GossipError, os_reason
 from gossip.system.atomic_file import path_exists, replace_file
@@ -25,6 +26,7 @@ from lb.certificates.automatic.scheduler import REPLACED_ACCOUNTS, Record
 STORAGE_NAME = ".lb.acme"
 VERSION = 1
 MAX_FILE_BYTES = 256 * 1024
+MAX_EARLIER_ACCOUNTS = 10
 MAX_FILE_NAME = 200
 """A longer host name is shortened in its file's name, which the file system limits to 255 bytes."""
 
@@ -39,6 +41,8 @@ class _Account(Struct, frozen=True):
     directory_url: str  # for the operator, because the directory's name is a digest
     key: str
     replacements: float = 0.0  # the state of `REPLACED_ACCOUNTS`
+    eab_kid: str | None = None  # the key ID of its binding; "" for none, and None if it is not recorded yet
+    earlier_keys: dict[str, str] = {}  # by key ID, oldest first
 
 
 class _Header(Struct, frozen=True):
@@ -66,9 +70,23 @@ class Storage(Struct, frozen=True):
         """The directory of the records."""
         return self.directory / "hosts"
 
-    def account_key(self) -> str:
-        """Return the account's private key, which the first call creates. Raise `StorageError` on failure."""
-        return self._account().key
+    def account_key(self, eab_kid: str = "") -> str:
+        """Return the private key of the account with the binding `eab_kid`, or else of the last account.
+
+        The first call creates the key. Earlier keys are kept, because a binding may work only once, and a
+        mistyped key ID must not lose the account. Raise `StorageError` on failure.
+        """
+        stored = account = self._account()
+        if stored.eab_kid is None:
+            account = replace(stored, eab_kid=eab_kid)
+        elif eab_kid and eab_kid != stored.eab_kid:
+            keys = stored.earlier_keys | {stored.eab_kid: stored.key}
+            key = keys.pop(eab_kid, None) or new_key()
+            newest = dict(list(keys.items())[-MAX_EARLIER_ACCOUNTS:])
+            account = replace(stored, key=key, eab_kid=eab_kid, earlier_keys=newest)
+        if account != stored:
+            self._save(self._account_path, account)
+        return account.key
 
     def replace_account(self, ended_key: str, now: float) -> bool:
         """Replace the key of an account that has ended, and return whether another key is now in use.
@@ -84,7 +102,7 @@ class Storage(Struct, frozen=True):
         if not REPLACED_ACCOUNTS.allows(account.replacements, now):
             return False
         replacements = REPLACED_ACCOUNTS.spend(account.replacements, now)
-        self._save(self._account_path, _Account(self.directory_url, new_key(), replacements))
+        self._save(self._account_path, replace(account, key=new_key(), replacements=replacements))
         return True
 
     @property

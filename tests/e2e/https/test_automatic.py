@@ -148,6 +148,33 @@ def test_caddy_issues_a_certificate(new_host) -> None:
     assert "cannot order" not in host.log("gossip-lb")
 
 
+@pytest.mark.needs("caddy")
+def test_caddy_names_a_wrong_server_and_issues_a_local_name_after_the_repair(new_host) -> None:
+    name, host, other = "shop.internal", new_host("lb-1"), new_host("other")
+    other.env |= dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(other.directory))
+    other.start("web", "caddy respond --listen :80 another-site")
+    eventually(lambda: host.sh(f"curl -sSf http://{other.address}/"))
+    caddy = new_host("caddy")
+    balancer = Balancer(host, Caddy(caddy, name, other.address), [name])
+    balancer.start().wait_for_problem("check the DNS record")
+    assert "did not finish" not in balancer.problems()
+    (caddy.directory / "hosts").write_text(f"{host.address} {name}\n")
+    time.sleep(5)  # Go caches /etc/hosts for this long
+    balancer.command("reload")
+    balancer.wait_until_served(name)
+
+
+def test_reload_sends_a_new_address_without_an_order(new_host) -> None:
+    balancer = new_balancer(new_host)
+    balancer.start().wait_until_served(SHOP)
+    assert not balancer.authority.requests("/my-account")
+    balancer.configure([SHOP], email=f"new@{SHOP}")
+    balancer.command("reload")
+    eventually(lambda: balancer.authority.requests("/my-account") and not balancer.clients())
+    assert "cannot update" not in balancer.host.log("gossip-lb")
+    assert balancer.authority.issued == 1
+
+
 def test_required_binding_is_named_and_then_used_and_its_key_stays_secret(new_host) -> None:
     balancer = new_balancer(new_host, bindings={"kid-1": EAB_KEY})
     host, settings = balancer.host, balancer.host.directory / "lb.toml"

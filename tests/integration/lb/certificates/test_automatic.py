@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -9,14 +10,15 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from gossip.errors import ConfigError
 from lb.certificates.automatic.scheduler import Record
-from lb.certificates.automatic.settings import AcmeSettings, public_hosts
-from lb.certificates.automatic.storage import Storage, StorageError
+from lb.certificates.automatic.settings import LETS_ENCRYPT, AcmeSettings, orderable_hosts
+from lb.certificates.automatic.storage import MAX_EARLIER_ACCOUNTS, Storage, StorageError
 from lb.certificates.prerequisites import is_on_volume
 from lb.certificates.published import Origin
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.https import HttpsSettings
 from lb.settings.loader import conflict_warnings, load_lb_config
 from lb.site.load import prepare_site
+from lb.status.certificates import certificate_report
 from tests.integration.lb.certificates.harness import scan_after_restart, store_certificate
 from tests.support.certificates import ROOT_CA, authority, issue
 
@@ -45,7 +47,7 @@ def storage(tmp_path) -> Storage:
     return Storage(tmp_path, DIRECTORY)
 
 
-def test_only_public_host_names_are_ordered() -> None:
+def test_only_public_host_names_are_ordered_from_lets_encrypt() -> None:
     skipped = [
         "*",
         "/api",
@@ -57,10 +59,35 @@ def test_only_public_host_names_are_ordered() -> None:
         "a.internal",
         "a_b.com",
     ]
-    assert public_hosts([*skipped, f"{SHOP}/api", SHOP, "xn--bcher-kva.example"]) == (
+    assert orderable_hosts([*skipped, f"{SHOP}/api", SHOP, "xn--bcher-kva.example"], LETS_ENCRYPT) == (
         SHOP,
         "xn--bcher-kva.example",
     )
+
+
+@pytest.mark.parametrize("url", [DIRECTORY, "https://acme-staging-v02.api.LetsEncrypt.org:443/directory"])
+def test_each_routed_host_is_ordered_or_the_status_says_why_not(tmp_path, url) -> None:
+    local, others = {"a.internal", "a.lan", "a.home.arpa"}, {"*.example.com", "10.0.0.1", "web"}
+    routes = dict.fromkeys({SHOP} | local | others, "web")
+    found = site(tmp_path, acme_directory=url, routes=routes).certificates.found
+    explained = certificate_report(found, routes, time.time()).not_ordered.keys()
+    assert explained == (others if url == DIRECTORY else others | local)
+    assert set(found.automatic_hosts) == routes.keys() - explained
+
+
+def test_ordered_certificate_needs_no_intermediate(storage) -> None:
+    store_certificate(storage, SHOP, issuer=ROOT_CA)
+    assert storage.load(storage.path_of(SHOP)).certificate.chain.count("BEGIN") == 1
+    found = scan(storage, SHOP)
+    assert found.certificates[0].is_trusted_at(time.time())
+    assert "intermediate certificate" not in str(found.problems)
+
+
+def test_accounts_of_the_last_bindings_are_kept(storage) -> None:
+    keys = [storage.account_key(f"kid-{number}") for number in range(MAX_EARLIER_ACCOUNTS + 2)]
+    assert storage.account_key() == keys[-1]  # a binding that is used up may be removed from the settings
+    assert storage.account_key("kid-1") == keys[1]
+    assert storage.account_key("kid-0") not in keys
 
 
 def test_account_is_kept_for_each_authority(storage, tmp_path) -> None:

@@ -1,6 +1,7 @@
 """`Orders` and its client processes, against an authority that is as strict as Let's Encrypt."""
 
 import base64
+import shutil
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -19,6 +20,7 @@ from lb.certificates.automatic.orders import Orders
 from lb.certificates.automatic.scheduler import DAY, HOUR, Issued, Record
 from lb.certificates.automatic.settings import AcmeSettings
 from lb.certificates.automatic.storage import Storage, new_key
+from tests.integration.lb.certificates.harness import store_certificate
 from tests.support.strict_authority import ProblemError, StrictAuthority, strict_authority
 from tests.support.waiting import TIMEOUT, eventually_async
 
@@ -96,6 +98,9 @@ class Site:
             "check_at": 0.0,
         }
         self.storage.save(host, Record(certificate=Issued(chain=order.chain.decode(), key=key, **times)))
+
+    async def update_account(self, **settings: str) -> None:
+        await Orders(replace(self.settings, **settings), self.storage, self).update_account()
 
     def age_order(self, seconds: float) -> None:
         record = self.record()
@@ -331,7 +336,7 @@ async def test_missing_binding_names_the_settings(site, authority) -> None:
 
 async def test_wrong_binding_names_the_settings_and_keeps_the_account_key(site, authority) -> None:
     authority.bindings = {"kid": b"another secret"}
-    account_key = site.storage.account_key()
+    account_key = site.storage.account_key("kid")
     reason = await site.fail(eab_kid="kid", eab_key=KEY)
     assert reason.startswith("the authority rejects the account binding: check acme_eab_kid")
     assert site.storage.account_key() == account_key
@@ -347,3 +352,63 @@ async def test_binding_is_needed_only_for_a_new_account(site, authority, tmp_pat
     key_file.unlink()
     await site.obtain(API, **binding)
     assert len(authority.accounts) == 1
+
+
+async def test_first_orders_share_a_binding_that_works_once(site, authority) -> None:
+    authority.bindings, both = {"kid": SECRET}, threading.Barrier(2)
+
+    def keep_in_step(resource: str) -> None:
+        if resource == "new-account" and not authority.accounts:
+            both.wait(TIMEOUT)
+
+    authority.before = keep_in_step
+    await site.obtain(SHOP, API, eab_kid="kid", eab_key=KEY)
+
+
+async def test_new_binding_makes_a_new_account_and_a_typo_loses_none(site, authority, caplog) -> None:
+    authority.bindings = {"old": SECRET, "new": SECRET}
+    for key_id in ("old", "new", "typo"):
+        await site.update_account(eab_kid=key_id, eab_key=KEY)
+    (warning,) = (each for each in caplog.records if each.msg == "cannot update the ACME account")
+    assert "check acme_eab_kid" in warning.reason
+    await site.obtain(eab_kid="new", eab_key=KEY)
+    _, new = authority.accounts.values()
+    assert authority.orders[0].account is new
+
+
+async def test_new_address_updates_the_account_and_a_rejected_address_stops_no_order(site, authority) -> None:
+    await site.update_account()
+    (account,) = authority.accounts.values()
+    await site.update_account(email=f"second@{SHOP}")
+    assert account.contact == [f"mailto:second@{SHOP}"]
+    await site.obtain(email=f"third@{SHOP}")
+    await site.obtain(API, email="forbidden@example.com")
+    assert account.contact == [f"mailto:third@{SHOP}"]
+
+
+@pytest.mark.parametrize("status", ["pending", "processing", "invalid"])
+async def test_failed_challenge_of_a_pending_order_is_reported_and_repeated(site, authority, status) -> None:
+    authority.failed_challenge, site.is_reachable = status, False
+    assert "connection refused (check the DNS record" in await site.fail()
+    site.is_reachable = True
+    await site.obtain()
+    assert authority.failed_validations == 1
+
+
+async def test_retry_replaces_a_deleted_certificate(site, authority) -> None:
+    store_certificate(site.storage, SHOP)
+    async with site.running(SHOP, API) as orders:
+        await eventually_async(lambda: authority.requests)  # so both records have been read
+        site.storage.path_of(SHOP).unlink()
+        orders.retry_now()
+        await eventually_async(site.has_newest_certificate)
+
+
+async def test_running_task_does_not_restore_a_deleted_key(site, authority) -> None:
+    def delete_files(resource: str) -> None:
+        if resource == "renewal-info" and len(authority.issued) == 1:
+            shutil.rmtree(site.storage.directory)
+
+    authority.before = delete_files
+    async with site.running():
+        await eventually_async(lambda: len(authority.issued) == 2 and site.has_newest_certificate())
