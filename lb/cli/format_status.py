@@ -236,9 +236,9 @@ def _table(servers: list[ServerRow], now: float) -> list[str]:
 
 def _note(server: ServerRow, *, with_release: bool) -> str:
     detail = server.detail or "; ".join(server.notes)  # an older gossip-lb sends only notes
-    if not with_release or not server.release:
-        return detail
-    return "; ".join(filter(None, (f"release {server.release}", detail)))
+    container = f"container {server.container}" if server.container else ""
+    release = f"release {server.release}" if with_release and server.release else ""
+    return "; ".join(filter(None, (container, release, detail)))
 
 
 def _cells(server: ServerRow, now: float) -> tuple[str, ...]:

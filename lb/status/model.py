@@ -67,6 +67,7 @@ class ServerRow(Struct, frozen=True, kw_only=True, gc=False):
     backend: str
     name: str
     member: str
+    container: Annotated[str, _doc("The name of the member's container, or empty if it is unknown")] = ""
     instance: str = ""
     address: str
     release: Annotated[str, _doc("Empty if the host's release has no name")] = ""

@@ -74,8 +74,8 @@ class ServerRows:
         ]
         return sorted((*plan.servers, *unplanned), key=attrgetter("backend", "name"))
 
-    def row(self, server: Server) -> ServerRow:
-        """Return one entry of ``servers`` in the status."""
+    def row(self, server: Server, containers: Mapping[tuple[str, str], str]) -> ServerRow:
+        """Return one entry of ``servers`` in the status. `containers` is `ContainerNames.names`."""
         member, view = self._decisions.members.get(server.member), self._servers.get(server.full_name)
         status = "none" if member is None else member.status.name.lower()
         changes = [] if member is None else [self._clock.moment(member.changed_at)]
@@ -85,6 +85,7 @@ class ServerRows:
             backend=server.backend,
             name=server.name,
             member=server.member,
+            container=containers.get((server.member, server.host), ""),
             instance=server.instance,
             address=server.address if server.host else "",
             release=self._release(server),
