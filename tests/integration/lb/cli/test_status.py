@@ -42,6 +42,14 @@ def text_of(response):
     return format_status(read_status(response), NOW)
 
 
+def test_container_name_and_the_reason_for_no_order_are_shown_as_text():
+    report = {"certificates": [], "problems": [], "uncovered_hosts": ["a"], "not_ordered": {"a": "no dot"}}
+    text = text_of(RESPONSE | {"servers": [SERVER | {"container": "shop-1\x1b[2J"}], "certificates": report})
+    assert "container shop-1" in text
+    assert "\x1b" not in text
+    assert "a: no dot" in text
+
+
 @pytest.mark.haproxy
 def test_healthy_server_of_a_failed_agent_is_explained_without_advising_a_command_on_its_host(
     tmp_path, capsys
