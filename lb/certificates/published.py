@@ -7,6 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from lb.certificates.automatic.settings import why_not_ordered
 from lb.certificates.settings import CertificateSettings
 
 RENEWAL_MARGIN = 1 / 6
@@ -111,6 +112,10 @@ class CertificateSet(Struct, frozen=True):
     def covers(self, host: str) -> bool:
         """Return whether a certificate is for `host`. Only the same wildcard covers ``*.example.com``."""
         return any(certificate.covers(host) for certificate in self.certificates)
+
+    def why_not_ordered(self, host: str) -> str | None:
+        """Return why ``acme_email`` does not apply to `host`, or None if it applies or is not set."""
+        return None if self.authority is None else why_not_ordered(host, self.authority)
 
 
 class Published(Struct, frozen=True, kw_only=True):

@@ -7,7 +7,6 @@ from gossip.drain.health_query import HealthLine, Severity
 from gossip.serving.exposition import Family, single
 from gossip.system.wall_clock import duration
 from gossip.text.phrases import counted
-from lb.certificates.automatic.settings import why_not_ordered
 from lb.certificates.published import Certificate, CertificateSet, FailedOrder, format_time
 from lb.status.model import CertificateReport, Expiry
 
@@ -34,12 +33,11 @@ def certificate_warnings(report: CertificateReport) -> list[HealthLine]:
 def certificate_report(found: CertificateSet, routes: Iterable[str], now: float) -> CertificateReport:
     """Return the report on `found`. `routes` are written like ``shop.example.com/api``."""
     uncovered = uncovered_hosts(found, routes)
-    reasons = {host: why_not_ordered(host, found.authority) for host in uncovered if found.authority}
     return CertificateReport(
         tuple(_expiry(each, now) for each in sorted(found.certificates, key=lambda each: each.not_after)),
         (*map(_describe_failure, found.failed_orders), *_describe_delays(found), *found.problems),
         uncovered,
-        {host: reason for host, reason in reasons.items() if reason},
+        {host: reason for host in uncovered if (reason := found.why_not_ordered(host))},
     )
 
 

@@ -84,11 +84,6 @@ def email_warning(settings: AcmeSettings) -> str | None:
     return None
 
 
-def public_hosts(routes: Iterable[str]) -> tuple[str, ...]:
-    """Return the hosts of `routes` for which Let's Encrypt may issue certificates."""
-    return orderable_hosts(routes, LETS_ENCRYPT)
-
-
 def orderable_hosts(routes: Iterable[str], directory_url: str) -> tuple[str, ...]:
     """Return the hosts of `routes` for which the authority may issue certificates, in alphabetical order."""
     hosts = {route.partition("/")[0] for route in routes}
