@@ -386,15 +386,12 @@ class Session:
 
 def _validation_error(authorization: acme_messages.Authorization) -> ValidationError | None:
     """Return why the validation has failed. The authorization may stay pending (RFC 8555, section 8.2)."""
+    failed = f"the validation has failed ({_VALIDATION_ADVICE})"
     for challenge in authorization.challenges or ():
         if challenge.error is not None and challenge.status != acme_messages.STATUS_VALID:
-            advice = "" if challenge.error.code == "caa" else f" ({_VALIDATION_ADVICE})"
-            return ValidationError(
-                challenge.error.code or "rejected", _problem_text(challenge.error) + advice
-            )
-    if authorization.status in _RESUMABLE:
-        return None
-    return ValidationError("rejected", f"the validation has failed ({_VALIDATION_ADVICE})")
+            kind, text = challenge.error.code or "rejected", _problem_text(challenge.error)
+            return ValidationError(kind, text if kind == "caa" else f"{failed}: {text}")
+    return None if authorization.status in _RESUMABLE else ValidationError("rejected", failed)
 
 
 def describe(error: Exception, request: Request, response: requests.Response) -> Failure:

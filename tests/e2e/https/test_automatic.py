@@ -152,7 +152,8 @@ def test_caddy_issues_a_certificate(new_host) -> None:
 def test_caddy_names_a_wrong_server_and_issues_a_local_name_after_the_repair(new_host) -> None:
     name, host, other = "shop.internal", new_host("lb-1"), new_host("other")
     other.env |= dict.fromkeys(("HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(other.directory))
-    other.start("web", "caddy respond --listen :80 another-site")
+    # The authority would reuse an open connection after the repair.
+    other.start("web", "caddy respond --listen :80 --header 'Connection: close' another-site")
     eventually(lambda: host.sh(f"curl -sSf http://{other.address}/"))
     caddy = new_host("caddy")
     balancer = Balancer(host, Caddy(caddy, name, other.address), [name])

@@ -389,7 +389,7 @@ async def test_new_address_updates_the_account_and_a_rejected_address_stops_no_o
 @pytest.mark.parametrize("status", ["pending", "processing", "invalid"])
 async def test_failed_challenge_of_a_pending_order_is_reported_and_repeated(site, authority, status) -> None:
     authority.failed_challenge, site.is_reachable = status, False
-    assert "connection refused (check the DNS record" in await site.fail()
+    assert f"port 80 is open): {SHOP}: connection refused" in await site.fail()
     site.is_reachable = True
     await site.obtain()
     assert authority.failed_validations == 1
