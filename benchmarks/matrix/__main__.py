@@ -110,7 +110,8 @@ def report(result: Result) -> str:
         losses = result.losses(contender)
         if losses is None:
             continue
-        totals.append(f"{contender} {losses.lost}/{losses.sent} ({format_percent(losses)}%)")
+        lost = f"{losses.lost}/{losses.sent} ({format_percent(losses)}%)"
+        totals.append(f"{contender} {lost} moved {result.moved(contender)}")
         clients = [
             f"{client} " + " + ".join(f"{count} ({reason})" for reason, count in counts.most_common())
             for client, counts in result.reasons(contender).items()

@@ -16,6 +16,7 @@ ERROR_SHARE = 0.5
 OVERLOAD_DELAY = 0.65
 """With this many more seconds for each page, the usual requests need 130% of the threads."""
 HEALTH_PATH = "/healthz"
+HOST_HEADER = b"x-served-by"
 CHUNK, CHUNK_INTERVAL = b"x" * 1000, 0.5
 
 Message = dict[str, Any]
@@ -43,7 +44,7 @@ async def live(scope: Message, receive: Receive, send: Send) -> None:
     else:
         chunks = 0
         await asyncio.sleep(seconds)
-    headers = [(b"content-length", b"%d" % (chunks * len(CHUNK)))]
+    headers = [(b"content-length", b"%d" % (chunks * len(CHUNK))), (HOST_HEADER, Path.cwd().name.encode())]
     await send({"type": "http.response.start", "status": status, "headers": headers})
     for _ in range(chunks):
         await asyncio.sleep(CHUNK_INTERVAL)

@@ -14,6 +14,7 @@ from time import monotonic
 import h11
 from wsproto import ConnectionType, WSConnection, events
 
+from benchmarks.matrix.app import HOST_HEADER
 from benchmarks.matrix.results import Failure
 from benchmarks.matrix.schedule import SESSIONS, Client, Request
 
@@ -40,6 +41,8 @@ class Clients:
     def __init__(self, address: str, port: int, began: float) -> None:
         self._address, self._port, self._began = address, port, began
         self._cookies: dict[int, bytes] = {}
+        self._hosts: dict[int, bytes] = {}  # by session: the host that its cookie names
+        self.moved: set[int] = set()  # the sessions that have reached another host
         self._in_flight = 0
         self.sent: Counter[Client] = Counter()
         self.failures: list[Failure] = []
@@ -99,6 +102,7 @@ class Clients:
         """Send a request, and read the whole response within `seconds`. A `session` keeps its cookie."""
         body = BODY if method == "POST" else b""
         headers = [("Host", "shop"), ("Connection", "close"), ("Content-Length", str(len(body)))]
+        home = self._hosts.get(session)
         if session in self._cookies:
             headers.append(("Cookie", self._cookies[session]))
         http = h11.Connection(h11.CLIENT)
@@ -108,11 +112,18 @@ class Clients:
             response = await _next_event(http, reader)
             if response.status_code != 200:
                 raise RequestError(f"status {response.status_code}")
-            cookie = dict(response.headers).get(b"set-cookie")
-            if cookie and session is not None:
-                self._cookies[session] = cookie.partition(b";")[0]
+            if session is not None:
+                self._update_session(session, home, dict(response.headers))
             while not isinstance(await _next_event(http, reader), h11.EndOfMessage):
                 pass
+
+    def _update_session(self, session: int, home: bytes | None, headers: dict[bytes, bytes]) -> None:
+        """Take the `headers` of a response. `home` is the host that the request's cookie named, if any."""
+        if home not in (None, headers[HOST_HEADER]):
+            self.moved.add(session)
+        if cookie := headers.get(b"set-cookie"):
+            self._cookies[session] = cookie.partition(b";")[0]
+            self._hosts[session] = headers[HOST_HEADER]
 
     async def _chat(self, request: Request, seconds: float) -> None:
         """Keep a WebSocket open, and expect the echo of each message."""

@@ -35,6 +35,7 @@ class Outcome(Struct, frozen=True):
     lag: float  # the most seconds by which a request started late
     sent: dict[Client, int]
     failures: list[Failure]
+    moved: int = 0  # sticky clients that another host than their cookie's has served
 
 
 class Run(Struct, frozen=True):
@@ -78,6 +79,10 @@ class Result(Struct):
             return None
         lost = sum(len(outcome.failures) for outcome in outcomes)
         return Losses(lost, sum(sum(outcome.sent.values()) for outcome in outcomes))
+
+    def moved(self, contender: Contender) -> int:
+        """Return how many sticky clients have changed their host, in all runs."""
+        return sum(outcome.moved for outcome in self.outcomes(contender))
 
     def reasons(self, contender: Contender) -> dict[Client, Counter[str]]:
         """Count why requests have failed, for each kind of client that has lost any."""

@@ -69,7 +69,7 @@ def plan(cell: Cell, run: int) -> Schedule:
     start = dice.uniform(WARM_UP, 2 * WARM_UP)
     schedule = Schedule(start, start + cell.seconds, [])
     end = schedule.fault_end + RECOVERY
-    requests = [*_long_connections(end), *_arrivals(dice, end)]
+    requests = [*_long_connections(end), *_logins(), *_arrivals(dice, end)]
     if (cell.fault, cell.scope) == (Fault.BURST, Scope.ALL):
         requests += schedule.bursts(HOSTS)
     return schedule._replace(requests=sorted(requests))
@@ -83,9 +83,15 @@ def _long_connections(end: float) -> Iterator[Request]:
         yield Request(at, client, end - at, number)
 
 
+def _logins() -> Iterator[Request]:
+    """Yield the first request of each session, so that every host has sticky clients before the fault."""
+    for session in range(SESSIONS):
+        yield Request(0.27 + session * 0.02, Client.SESSION, 0.0, session)
+
+
 def _arrivals(dice: Random, end: float) -> Iterator[Request]:
     for client, rate in RATES.items():
-        at = 0.4  # after the long connections
+        at = 0.4  # after the long connections and the logins
         while (at := at + dice.expovariate(rate)) < end:
             is_slow = client is Client.POST and dice.random() < SLOW_POST_SHARE
             yield Request(at, client, SLOW_POST_SECONDS if is_slow else PAGE_SECONDS, dice.getrandbits(32))

@@ -49,7 +49,9 @@ def main() -> None:
     print(flush=True)
     began = float(input())
     clients = asyncio.run(measure(site, config.cell, plan(config.cell, config.run), began))
-    outcome = Outcome(version, round(clients.lag, 3), dict(clients.sent), clients.failures)
+    outcome = Outcome(
+        version, round(clients.lag, 3), dict(clients.sent), clients.failures, len(clients.moved)
+    )
     print(json.encode(outcome).decode(), flush=True)
 
 

@@ -2,11 +2,14 @@
 
 from fractions import Fraction
 
+from benchmarks.matrix.cells import Fault
 from benchmarks.matrix.results import Contender, Losses, Result
 
 SHORT_FAULT = 8
 """In a fault of up to this many seconds, a kind of client that loses nothing behind plain HAProxy must lose
 nothing behind us. In the total, the few WebSockets and downloads would hardly show."""
+SILENT_FAULTS = Fault.CUT, Fault.LOSS, Fault.PAUSE
+"""If such a fault is short, we must not move more sticky clients than plain HAProxy."""
 MARGIN = 2
 """Of all requests, we may lose this many percentage points more than plain HAProxy."""
 REPEATS = 5
@@ -20,6 +23,9 @@ def is_missed(result: Result) -> bool:
         return False
     harmed_only_by_us = result.reasons(Contender.OURS).keys() - result.reasons(Contender.PLAIN).keys()
     if result.cell.seconds <= SHORT_FAULT and harmed_only_by_us:
+        return True
+    is_short_silence = result.cell.seconds <= SHORT_FAULT and result.cell.fault in SILENT_FAULTS
+    if is_short_silence and result.moved(Contender.OURS) > result.moved(Contender.PLAIN):
         return True
     return _excess(ours, plain) > MARGIN
 

@@ -63,6 +63,18 @@ def test_repeated_cell_is_judged_on_the_sum():
     assert verdict.is_missed(result_of(8, unlucky, unlucky, even))
 
 
+@pytest.mark.parametrize(
+    ("fault", "seconds", "moved", "is_missed"),
+    [(Fault.CUT, 8, 2, True), (Fault.CUT, 8, 1, False), (Fault.CUT, 9, 2, False), (Fault.KILL, 8, 2, False)],
+)
+def test_short_silence_must_move_no_more_clients_than_behind_plain_haproxy(fault, seconds, moved, is_missed):
+    run = run_with()
+    for contender, count in ((Contender.OURS, moved), (Contender.PLAIN, 1)):
+        run.outcomes[contender] = Outcome("2.6.12", 0.0, {GET: 500}, [], count)
+    result = Result(Cell(fault, Scope.ONE, seconds, "2.6"), "today", [], [run])
+    assert verdict.is_missed(result) == is_missed
+
+
 def test_cell_without_plain_haproxy_is_not_judged():
     assert not verdict.is_doubtful(result_of(8, run_with(ours=[GET] * 500)))
 
