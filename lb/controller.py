@@ -195,6 +195,10 @@ class Controller:
         if self._reconciler.exclude(cause, subjects.items()):
             self._trigger.request()
 
+    def note_sticky_backends(self, backends: Iterable[str]) -> None:
+        """Record which backends tie clients to their servers. Their silent servers are removed later."""
+        self._reconciler.sticky_backends = frozenset(backends)
+
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""
         self.exclude(Cause.OPERATOR_DRAIN, members)

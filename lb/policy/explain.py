@@ -24,6 +24,10 @@ EXPLANATIONS = {
     Cause.UNRESPONSIVE: Explanation(
         "because it does not respond to requests", "it does not respond to requests", "check its host"
     ),
+    Cause.STALLED: Explanation(
+        "because it has just stopped responding",
+        "it has just stopped responding, and keeps its sticky clients",
+    ),
     Cause.EJECTED: Explanation(
         "because it was ejected for failing requests",
         "it was ejected, because it fails more requests than the other servers",

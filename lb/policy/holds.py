@@ -23,7 +23,7 @@ class HeldServers(NamedTuple):
     fallbacks: frozenset[Server] = frozenset()  # see `lb.policy.rules`; also in `servers` unless needed
     unresponsive: frozenset[Server] = frozenset()  # drained because their hosts hang
     absent: frozenset[Server] = frozenset()  # see `lb.policy.absent_servers`
-    leaving: frozenset[Server] = frozenset()  # their members are leaving, and their backends' requests wait
+    leaving: frozenset[Server] = frozenset()  # their members are leaving, or have withdrawn these containers
 
 
 class BackendTraits(NamedTuple):

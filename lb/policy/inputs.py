@@ -31,6 +31,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     reported: ReportedCauses = ReportedCauses()
     waits: Mapping[str, float] = {}  # see `lb.policy.plan.PlanConfig.waits`
     static_servers: Mapping[str, int] = {}  # backend -> the operator's own servers that could take requests
+    sticky_backends: frozenset[str] = frozenset()  # those that tie clients to their servers
 
     def is_displaced(self, member: str, host: str) -> bool:
         """Return whether `member` is suspect and another member has taken over its agent's address at `host`.
@@ -43,7 +44,9 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
     def health(self, server: ServerKey) -> Health:
         """Return the health of `server`. An unresponsive server is DOWN even if its health check passes."""
         checked = self.healths.get(server, Health.UNKNOWN)
-        if not checked.is_down and self.reported.applies(Cause.UNRESPONSIVE, server):
+        applies = self.reported.applies
+        is_hung = applies(Cause.UNRESPONSIVE, server) or applies(Cause.STALLED, server)
+        if is_hung and not checked.is_down:
             return Health.DOWN
         return checked
 

@@ -112,6 +112,7 @@ class Reconciler:
         "on_member",
         "plan",
         "state",
+        "sticky_backends",
     )
 
     def __init__(
@@ -129,6 +130,7 @@ class Reconciler:
         self._node: SerfNode | None = None
         self._began = self._resync_at = math.inf
         self._static_servers: Mapping[str, int] = {}
+        self.sticky_backends: frozenset[str] = frozenset()  # set by the caller; see `PolicyInputs`
         self._registrations: tuple[Registration, ...] = ()
         self._removed_backends: set[str] = set()  # by `reconfigure`, since the last `prepare`
         self._members: dict[str, MemberState] = {}
@@ -249,7 +251,7 @@ class Reconciler:
             self.plan.select(self._servers.fallbacks),
             self.plan.select({key for key, cause in self.draining.items() if cause is Cause.UNRESPONSIVE}),
             self._absent.at(now),
-            frozenset(server for server in leaving if server.backend in self.config.waits),
+            leaving | self.plan.select(self._servers.disowned),
         )
 
     @property
@@ -418,6 +420,7 @@ class Reconciler:
             reported=self._reported,
             waits=self.config.waits,
             static_servers=self._static_servers,
+            sticky_backends=self.sticky_backends,
         )
 
 

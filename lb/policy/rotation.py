@@ -40,6 +40,7 @@ class Cause(Enum):
     """A reason to keep requests away from a server. The most urgent cause comes first."""
 
     UNRESPONSIVE = "unresponsive"  # it accepts requests, and responds to none
+    STALLED = "stalled"  # the same, but so briefly that its sticky clients stay
     EJECTED = "ejected"  # it is clearly worse than the other servers: `lb.policy.traffic.ejection`
     GONE = "gone"  # its member has left, or has withdrawn the server
     AGENT_FAILED = "agent failed"  # its agent has failed while the server was drained
@@ -59,6 +60,7 @@ class Cause(Enum):
 
 URGENCY = {
     Cause.UNRESPONSIVE: Urgency.FAULT,
+    Cause.STALLED: Urgency.FAULT,
     Cause.EJECTED: Urgency.FAULT,
     Cause.GONE: Urgency.GONE,
     Cause.AGENT_FAILED: Urgency.GONE,

@@ -129,7 +129,9 @@ class SimulatedBalancer:
         self._plan_config = replace(PLAN, waits=dict.fromkeys(PLAN.backends, wait)) if wait else PLAN
         self._traits = BackendTraits(has_sessions=TAG in host.tags, requests_wait=wait > 0)
         connect = partial(servers.connect, host)
-        self.haproxy = SimulatedHAProxy(schedule, Random(f"haproxy/{seed}"), connect, wait)
+        self.haproxy = SimulatedHAProxy(
+            schedule, Random(f"haproxy/{seed}"), connect, wait, has_sessions=self._traits.has_sessions
+        )
         self.haproxy.on_waited = self._check_waited
         self.haproxy.on_worker = self._on_new_worker
         checks = {
@@ -148,6 +150,7 @@ class SimulatedBalancer:
         self._clock = -inf
         self.reconciler = Reconciler(ServerSet(self._config), self._plan_config, _ignore)
         self.reconciler.exclude(Cause.OPERATOR_DRAIN, self.drained.items())
+        self.reconciler.sticky_backends = frozenset(PLAN.backends if self._traits.has_sessions else ())
         now = self._local_time(host)
         self.reconciler.start_from(self._configured, now)
         self.reconciler.begin(host.node, now)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from lb.sim.servers import SocketAddress
 
 CHECK_TIMEOUT = 2.0
-CONNECT_TIMEOUT = 4.0
+CONNECT_TIMEOUT, STICKY_CONNECT_TIMEOUT = 4.0, 12.0
 MAX_SPREAD = 0.01
 """Seconds within which a new worker starts the first check of each server."""
 RETRIES = 3
@@ -140,6 +140,8 @@ class SimulatedHAProxy:
         rng: Random,
         connect: Callable[[SocketAddress], ServerProcess | ConnectFailure],
         wait_for_server: float = 0.0,
+        *,
+        has_sessions: bool = False,
     ) -> None:
         self.on_worker: Callable[[], None] = lambda: None  # called when a new worker starts
         self.on_request: Callable[[Server], None] = lambda _: None  # called when a server is sent a request
@@ -154,6 +156,10 @@ class SimulatedHAProxy:
         self._wanted = WantedStates()
         self._schedule = schedule
         self._rng = rng
+        self._observes_errors = wait_for_server > 0 or not has_sessions
+        self._connect_timeout = (
+            STICKY_CONNECT_TIMEOUT if has_sessions and wait_for_server else CONNECT_TIMEOUT
+        )
         self._connect = connect
         self._configured: tuple[Server, ...] = ()
         self._drained: frozenset[ServerKey] = frozenset()
@@ -408,6 +414,8 @@ class SimulatedHAProxy:
             request.on_end(request, "503: no server after the wait")
 
     def _connect_to(self, server: WorkerServer, request: SimulatedRequest, worker: SimulatedWorker) -> None:
+        if request.number not in worker.requests:
+            return
         server.in_flight += 1
         request.tries += 1
         self.on_request(server.line)
@@ -427,17 +435,28 @@ class SimulatedHAProxy:
             finish = partial(self._finish, request, worker, server, address, request.tries, outcome)
             self._schedule.at(ends_at, finish)
         else:
-            wait = CONNECT_TIMEOUT if process is ConnectFailure.SILENT else 0.0
-            self._schedule.at(now + wait, partial(self._refused, request, worker, server))
+            wait = self._connect_timeout if process is ConnectFailure.SILENT else 0.0
+            self._schedule.at(now + wait, partial(self._refused, request, worker, server, process))
 
-    def _refused(self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer) -> None:
+    def _refused(
+        self,
+        request: SimulatedRequest,
+        worker: SimulatedWorker,
+        server: WorkerServer,
+        failure: ConnectFailure,
+    ) -> None:
         server.end_attempt(Outcome.NO_CONNECTION)
         if self._waiting.limit and server.is_up:
             server.is_unchecked = True  # ``on-error mark-down``
             self._record_check(server, ConnectFailure.SILENT)
-        if not server.is_checking and server.check_at > self._schedule.now + FASTINTER:
+        if (
+            self._observes_errors
+            and not server.is_checking
+            and server.check_at > self._schedule.now + FASTINTER
+        ):
             self._check_after(FASTINTER, worker, server)
-        self._retry(request, worker, server, "503: no connection")
+        delay = 0.0 if failure is ConnectFailure.SILENT else TURNAROUND
+        self._retry(request, worker, server, "503: no connection", delay)
 
     def _finish(
         self,
@@ -480,13 +499,21 @@ class SimulatedHAProxy:
             self._end(request, worker, CUT_OFF)
 
     def _retry(
-        self, request: SimulatedRequest, worker: SimulatedWorker, server: WorkerServer, reason: str
+        self,
+        request: SimulatedRequest,
+        worker: SimulatedWorker,
+        server: WorkerServer,
+        reason: str,
+        delay: float = 0.0,
     ) -> None:
         request.retries -= 1
         if request.retries < 0:
             self._end(request, worker, reason)
+            return
+        server.retried += 1
+        if request.cookie == server.line.key and server.is_up and request.retries:  # ``option redispatch -1``
+            self._schedule.at(self._schedule.now + delay, partial(self._connect_to, server, request, worker))
         else:
-            server.retried += 1
             self._dispatch(request, worker)
 
     def _end(self, request: SimulatedRequest, worker: SimulatedWorker, reason: str) -> None:

@@ -5,6 +5,10 @@ from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.wait_for_server import waits_for_server
 from lb.policy.holds import BackendTraits
+from lb.policy.traffic.inputs import Affinity
+
+_UNHASHED = ("roundrobin", "static-rr", "leastconn", "first", "random")
+"""The algorithms of ``balance`` that ignore the request and its client."""
 
 
 def read_traits(config: ParsedConfig | None, backend: str) -> BackendTraits:
@@ -13,11 +17,20 @@ def read_traits(config: ParsedConfig | None, backend: str) -> BackendTraits:
     if proxy is None:
         return BackendTraits(may_abort_requests=config is None)
     return BackendTraits(
-        has_sessions=has_persistence(proxy),
+        has_sessions=_has_persistence(proxy),
         requests_wait=waits_for_server(proxy),
         may_select_primary=_may_select_primary(proxy),
         may_abort_requests=proxy.aborts_requests,
     )
+
+
+def affinity_of(proxy: Proxy) -> Affinity:
+    """Return what ties the requests of `proxy` to its servers."""
+    balance = proxy.find("balance")
+    algorithm = "".join(balance.words[1:2]) if balance else ""
+    if algorithm and not algorithm.startswith(_UNHASHED):
+        return Affinity.HASH
+    return Affinity.SESSION if _has_persistence(proxy) else Affinity.NONE
 
 
 def _may_select_primary(proxy: Proxy) -> bool:
@@ -25,7 +38,7 @@ def _may_select_primary(proxy: Proxy) -> bool:
     return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
 
 
-def has_persistence(proxy: Proxy) -> bool:
+def _has_persistence(proxy: Proxy) -> bool:
     """Return whether a rule of `proxy` ties clients to a server, even while that server is drained."""
     rules = (
         line

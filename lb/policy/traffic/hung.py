@@ -11,16 +11,22 @@ can be merely slow, and an agent can crash while its server stays healthy. So th
 If the local agent has not heard from any member recently, this host may be the one that is cut off, so no
 server is declared hung. Nor is a server whose backend has no other working server. A server in TCP mode is
 never hung, because the probe is an HTTP request.
+
+A lost session costs more than a slow response, so sticky clients stay for another `SESSION_TIME`. With a
+cookie or a stick table, a drain meanwhile keeps new clients away. With hashing, a drain would move all
+clients, so the server becomes hung only after that time.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from math import inf
 
 from msgspec import Struct
 
 from gossip.drain.comparison import Attempts
 from gossip.system.backoff import Backoff
 from lb.policy.plan import Server
+from lb.policy.rules import SESSION_TIME
 from lb.policy.traffic.busy import is_substitute
 from lb.policy.traffic.inputs import Affinity, Membership, ProbeResults
 from lb.policy.traffic.roster import ServerRecords
@@ -33,8 +39,6 @@ PROBE_BACKOFF = Backoff(1.0, 60.0)
 """Seconds between the probes of a stalled server. A healthy server with only WebSockets stays stalled."""
 RECOVERY_PROBE_INTERVAL = 1.0
 """Seconds between two probes that check whether a hung server has recovered."""
-AFFINITY_STALL_TIME = 3.0
-"""Seconds for which a server must be stalled if moving its clients costs them their sessions."""
 ISOLATION_PROBE_INTERVALS = 1.5
 """The local agent may be cut off if it has heard from no member for this many probe intervals."""
 
@@ -65,12 +69,21 @@ class _Stall:
     record: ServerRecord
     server: Server
     since: float
+    affinity: Affinity
+    # When a probe first failed. `since` is no measure, because an idle WebSocket keeps its server stalled.
+    silent_since: float = inf
+    keeps_clients: bool = False  # its sticky clients still wait for it
     member_probe: _Schedule = field(default_factory=_Schedule)
     server_probe: _Schedule = field(default_factory=_Schedule)
 
     @property
     def is_hung(self) -> bool:
         return self.record.state is State.HUNG
+
+    def record_probe(self, now: float, *, is_silent: bool) -> None:
+        self.silent_since = min(self.silent_since, now) if is_silent else inf
+        is_recent = is_silent and now < self.silent_since + SESSION_TIME
+        self.keeps_clients = is_recent and self.affinity is not Affinity.NONE
 
 
 class HungServers:
@@ -81,9 +94,9 @@ class HungServers:
         self._examined: list[_Stall] = []  # `conclude` decides about these servers
         self._next_recovery_probe = 0.0
 
-    def hung(self) -> list[Server]:
-        """Return the servers that are hung."""
-        return [each.server for each in self._stalls.values() if each.is_hung]
+    def hung(self) -> dict[Server, bool]:
+        """Return the servers that are hung, each with whether it keeps its sticky clients for now."""
+        return {each.server: each.keeps_clients for each in self._stalls.values() if each.is_hung}
 
     def probes(
         self,
@@ -98,8 +111,12 @@ class HungServers:
         for name, since in stalled.items():
             record = roster.records.get(name)
             if record and record.planned and record not in self._stalls:
-                self._stalls[record] = previous.get(record) or _Stall(record, record.planned, since)
-                self._stalls[record].since = since
+                affinity = roster.backends[name.backend].rules.affinity
+                stall = previous.get(record) or _Stall(record, record.planned, since, affinity)
+                if since != stall.since or not membership.is_lost(stall.server.member):
+                    stall.silent_since = inf
+                stall.since, stall.affinity = since, affinity
+                self._stalls[record] = stall
         self._examined = self._suspected(roster, membership, now)
         if now >= self._next_recovery_probe:
             self._next_recovery_probe = now + RECOVERY_PROBE_INTERVAL
@@ -116,9 +133,12 @@ class HungServers:
         for stall in self._examined:
             record = stall.record
             is_hung = record.name in results.unresponsive or _has_timed_out(record.view)
+            stall.record_probe(now, is_silent=is_hung)
             if stall.is_hung:
                 if not is_hung:
                     yield record.apply(Change.RESPONDS, now)
+            elif stall.keeps_clients and stall.affinity is Affinity.HASH:
+                stall.server_probe.due = now + RECOVERY_PROBE_INTERVAL
             elif is_hung:
                 evidence = Evidence(Change.HANGS, stall.since, Attempts(record.view.requests))
                 yield record.apply(Change.HANGS, now, evidence=evidence)
@@ -130,9 +150,6 @@ class HungServers:
         suspected = []
         for stall in self._stalls.values():
             if stall.is_hung or now < stall.server_probe.due or not stall.record.view.is_http:
-                continue
-            has_affinity = roster.backends[stall.server.backend].rules.affinity is not Affinity.NONE
-            if has_affinity and now < stall.since + AFFINITY_STALL_TIME:
                 continue
             if membership.is_lost(stall.server.member) and _hears_others(membership, stall.since, now):
                 suspected.append(stall)

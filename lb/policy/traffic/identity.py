@@ -10,6 +10,8 @@ balancer uses. No second member is needed, because a crash of all containers lea
 The application may also have returned without its agent. So the drain ends at the latest when the server has
 passed its health check for as long as a request can wait. A server that runs without its agent is left to its
 health check until the agent returns.
+
+With sticky sessions, an unreachable server stays UP for 10 s. It counts as DOWN from its first failed check.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,8 +22,8 @@ from typing import NamedTuple
 from lb.policy.plan import Server, ServerKey
 from lb.policy.rules import STALE_CHECK_TIME
 from lb.policy.snapshot import PolicySnapshot
-from lb.policy.traffic.inputs import Membership
-from lb.policy.traffic.states import ServerRecord
+from lb.policy.traffic.inputs import Affinity, Membership
+from lb.policy.traffic.roster import Backend
 from lb.policy.view import CheckState, ServerView
 
 PROBE_TIME = 3
@@ -60,28 +62,38 @@ class UnverifiedServers:
         self._known_members: set[str] = set()  # of the unverified servers
 
     def update(
-        self, records: Iterable[ServerRecord], decisions: PolicySnapshot, membership: Membership, now: float
+        self, backends: Iterable[Backend], decisions: PolicySnapshot, membership: Membership, now: float
     ) -> None:
-        """Take the `records` of the backends that wait."""
+        """Take the `backends` that wait."""
         self.servers, self.to_probe = [], set()
         identities = {}
-        for record in records:
+        records = ((record, each.rules.affinity) for each in backends for record in each.records)
+        for record, affinity in records:
             server, view = record.planned, record.view
             if server is None:
                 continue
+            is_down = _is_down(view, affinity)
             # The number of probes is limited, so a member that is already suspect gets none.
-            if _is_down(view) and view.unchanged_for < PROBE_TIME and not membership.is_lost(server.member):
+            if is_down and view.unchanged_for < PROBE_TIME and not membership.is_lost(server.member):
                 self.to_probe.add(server.member)
-            identities[server.key] = identity = self._next_identity(server, view, decisions, membership, now)
+            identity = self._next_identity(server, view, decisions, membership, now, is_down=is_down)
+            identities[server.key] = identity
             if identity.state is _State.UNVERIFIED:
                 self.servers.append(server)
         self._identities = identities
         self._known_members = {each.member for each in self.servers if each.member in decisions.members}
 
     def _next_identity(
-        self, server: Server, view: ServerView, decisions: PolicySnapshot, membership: Membership, now: float
+        self,
+        server: Server,
+        view: ServerView,
+        decisions: PolicySnapshot,
+        membership: Membership,
+        now: float,
+        *,
+        is_down: bool,
     ) -> _Identity:
-        before, is_down = self._identities.get(server.key, _TRUSTED), _is_down(view)
+        before = self._identities.get(server.key, _TRUSTED)
         if before.state is _State.TRUSTED and not is_down:
             has_outlived_agent = _has_outlived_agent(server, view, decisions, now)
             return _Identity(_State.WITHOUT_AGENT) if has_outlived_agent else _TRUSTED
@@ -100,7 +112,9 @@ class UnverifiedServers:
         return not all(map(membership.has_failed, self._known_members))
 
 
-def _is_down(view: ServerView) -> bool:
+def _is_down(view: ServerView, affinity: Affinity) -> bool:
+    if affinity is Affinity.SESSION and view.check.state is CheckState.UNREACHABLE:
+        return True
     return view.is_down and view.check.state is not CheckState.PENDING
 
 

@@ -51,6 +51,7 @@ class Balancer:
         self.others, self.lost = 3, 0
         self.local_health = 0
         self.waits = {}
+        self.sticky_backends = frozenset()
         self.successors = {}  # departed member -> the member whose agent now has its address
         self.isolated_since = None
         for server in servers:
@@ -68,6 +69,7 @@ class Balancer:
             local_health=self.local_health,
             others_lost=self.lost,
             waits=self.waits,
+            sticky_backends=self.sticky_backends,
             successors={(member, "10.0.0.1"): successor for member, successor in self.successors.items()},
             healths={line.key: self.health_of(line.member) for line in self.set.lines},
             answering=frozenset(self.answering),

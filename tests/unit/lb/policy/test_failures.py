@@ -254,6 +254,25 @@ def test_vanished_host_is_removed_at_once_unless_most_hosts_are_unreachable(unre
     assert len(lb.swaps) == swaps
 
 
+@pytest.mark.parametrize(("sticky", "early_swaps"), [("web", 0), ("api", 1)])
+def test_vanished_host_stays_longer_only_in_a_backend_with_sticky_clients(sticky, early_swaps):
+    lb = Balancer(*webs(3))
+    lb.sticky_backends = {sticky}
+    vanish(lb, "web-1")
+    lb.advance(7.9)
+    assert len(lb.swaps) == early_swaps
+    lb.advance(1.1)
+    assert lb.changed == [["web-1"]]
+
+
+def test_sticky_clients_do_not_delay_the_removal_of_a_server_that_refuses_connections():
+    lb = Balancer(*webs(3))
+    lb.sticky_backends = {"web"}
+    lb.observe("web-1", FAILED)
+    lb.advance(1.0)
+    assert lb.changed == [["web-1"]]
+
+
 def test_host_that_vanished_during_a_partition_gets_the_long_wait_afterwards():
     lb = Balancer(*webs(3))
     lb.lost = 9

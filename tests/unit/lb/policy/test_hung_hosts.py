@@ -31,7 +31,7 @@ class Site(Balancer):
         return Membership(self.suspects.__contains__, of_node.has_failed, self.now - self.heard_ago, 1.0)
 
     def run(self, seconds):
-        """Return the servers that are drained after `seconds`."""
+        """Return the servers that are drained as unresponsive after `seconds`."""
         for _ in range(round(seconds / POLL_INTERVAL)):
             self.rig.now += POLL_INTERVAL
             probes = self.judge.observe(
@@ -47,6 +47,7 @@ class Site(Balancer):
             actions = self.judge.decide(
                 ProbeResults(set(probes.members if self.agent_probes else ()), silent)
             )
+        self.stalled = list(actions.stalled)
         return list(actions.hung)
 
 
@@ -91,11 +92,25 @@ def test_a_check_that_timed_out_replaces_the_probe_and_the_drain():
     assert site.server_probes == 0
 
 
-@pytest.mark.parametrize("affinity", [Affinity.SESSION, Affinity.HASH])
-def test_clients_keep_their_sessions_through_a_short_pause(affinity):
+@pytest.mark.parametrize(("affinity", "drained"), [(Affinity.SESSION, [A]), (Affinity.HASH, [])])
+def test_only_new_clients_leave_during_a_short_pause(affinity, drained):
     site = Site(rules=BackendRules(affinity=affinity))
-    assert site.run(3) == []
-    assert site.run(0.4) == [A]
+    for seconds in (0.6, 7.6):
+        assert site.run(seconds) == []
+        assert site.stalled == drained
+    assert site.run(1.6) == [A]
+    assert site.stalled == []
+
+
+@pytest.mark.parametrize("affinity", [Affinity.SESSION, Affinity.HASH])
+@pytest.mark.parametrize("suspects", [set(), {"a"}], ids=["live agent", "dead agent"])
+def test_short_pauses_do_not_add_up_although_a_websocket_keeps_the_server_stalled(affinity, suspects):
+    site = Site(rules=BackendRules(affinity=affinity))
+    for _ in range(3):
+        site.suspects, site.unresponsive = suspects, set()
+        site.run(10)
+        site.suspects, site.unresponsive = {"a"}, {A}
+        assert site.run(7) == []
 
 
 def test_an_idle_server_whose_check_has_timed_out_is_drained_before_it_is_down():

@@ -8,7 +8,7 @@ from lb.policy.plan import Registration
 from lb.policy.rules import STALE_CHECK_TIME
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.traffic.identity import PROBE_TIME
-from lb.policy.traffic.inputs import ACK_TIME, BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import ACK_TIME, Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import Check, CheckState, ServerName
 from tests.unit.lb.queries.harness import DOWN, DRAINED, MAINTENANCE, UP, WEB, Balancer
@@ -22,9 +22,10 @@ CHECKING = replace(UP, check=Check(CheckState.PASSED, is_running=True))
 class Site(Balancer):
     """The only host a of a backend that waits. Its agent responds to no probe unless the test calls `ack`."""
 
-    def __init__(self, waits=("web",)):
+    def __init__(self, waits=("web",), affinity=Affinity.NONE):
         super().__init__(1, waits=dict.fromkeys(waits, WAIT))
         self.judge = Judge(self.error_rates)
+        self.rules = BackendRules(affinity=affinity)
         self.probed = []
         self.is_unverified(UP)
 
@@ -36,7 +37,7 @@ class Site(Balancer):
         """Show `view` to the judge so many seconds after the previous poll."""
         self.rig.now += after
         self.decisions.begin(self.rig.node, self.now)
-        membership, rules = Membership.of(self.rig.node), {"web": BackendRules()}
+        membership, rules = Membership.of(self.rig.node), {"web": self.rules}
         probes = self.judge.observe({A: view}, self.decisions.snapshot, rules, membership, self.now)
         self.probed = [name for name in probes.members if self.rig.node.check_member(name, self.now)]
         return A in self.judge.decide(ProbeResults(set(self.probed))).unverified
@@ -196,3 +197,12 @@ def test_a_restored_server_of_an_unknown_member_is_unverified_once_it_is_down():
         judge.observe(views, site.decisions.snapshot, {"web": BackendRules()}, membership, site.now)
         assert list(judge.decide(ProbeResults()).unverified) == unverified
     assert not judge.needs_fast_polls(membership)
+
+
+@pytest.mark.parametrize("affinity", Affinity)
+def test_with_sessions_an_unreachable_server_is_unverified_before_it_is_down(affinity):
+    site = Site(affinity=affinity)
+    site.fail("a")
+    assert not site.is_unverified(replace(UP, check=Check(CheckState.SLOW)))
+    unreachable = replace(UP, check=Check(CheckState.UNREACHABLE))
+    assert site.is_unverified(unreachable) is (affinity is Affinity.SESSION)

@@ -70,9 +70,9 @@ def test_two_hosts_are_not_both_drained_for_their_deploys():
     assert lb.decisions.last_servers == {A}
 
 
-@pytest.mark.parametrize(("waits", "members"), [("web", ["a"]), ("api", [])])
-def test_a_leaving_server_is_closed_to_sticky_clients_only_if_requests_can_wait(waits, members):
+@pytest.mark.parametrize("waits", ["web", "api"])
+def test_a_leaving_server_is_closed_to_sticky_clients_whether_or_not_requests_can_wait(waits):
     lb = Balancer(3, waits={waits: WAIT})
     lb.rig.say(LeaveIntent(5, "a"))
     lb.exclude(Cause.OPERATOR_DRAIN, "b")
-    assert [server.member for server in lb.decisions.held(lb.now).leaving] == members
+    assert [server.member for server in lb.decisions.held(lb.now).leaving] == ["a"]
