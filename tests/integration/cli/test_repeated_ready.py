@@ -34,13 +34,15 @@ class Server:
         self.endpoint = listener.getsockname()
         self.response = b"HTTP/1.1 200 OK\r\n\r\n"
         self.requests = []
+        self.allowed_host = b""
 
     def serve(self):
         with suppress(OSError):
             while True:
                 with self.listener.accept()[0] as connection:
                     self.requests.append(connection.recv(4096))
-                    connection.sendall(self.response)
+                    is_allowed = self.allowed_host in self.requests[-1]
+                    connection.sendall(self.response if is_allowed else b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
 
 @pytest.fixture
@@ -64,6 +66,23 @@ def saved(server, tmp_path, monkeypatch):
     save_verdict(path, Confirmation("web in rotation at lb", server.endpoint[0], probes))
     link_command_line(path)
     return path
+
+
+@pytest.mark.parametrize(
+    ("allowed", "check", "headers", "passes"),
+    [
+        (b"localhost", "/", {}, True),
+        (b"127.0.0.1", "/", {}, True),
+        (b"shop", "/", {}, False),
+        (b"localhost", "http://shop/", {}, False),
+        (b"localhost", "/", {"host": "shop"}, False),
+    ],
+)
+def test_check_without_a_host_name_tries_localhost_too(saved, server, allowed, check, headers, passes):
+    server.allowed_host = allowed
+    assert (not probe(server.endpoint, check, headers).problem) is passes
+    save_verdict(saved, Confirmation("", probes=(Probe(*server.endpoint, (check,), headers),)))
+    assert repeat_check() is passes
 
 
 def test_repeated_check_sends_its_request_without_importing_a_slow_module(saved, server):
