@@ -294,6 +294,8 @@ class ComposeSite:
             docker("network", "rm", *networks)
         if volumes := docker("volume", "ls", *chosen).split():
             docker("volume", "rm", *volumes)
+        for image in docker("images", "--format={{.Repository}}", f"{self.name}-*").split():
+            docker("rmi", "--no-prune", image)  # Compose has built it under the project's name
 
 
 @contextmanager

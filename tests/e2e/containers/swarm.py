@@ -9,12 +9,13 @@ from pathlib import Path
 
 from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES, ROOT, Images
+from tests.e2e.containers.readme_site import COMPOSE_PAGE, apply_diff, write_plain_shop
 from tests.e2e.containers.rig import DockerHost, Rig, docker_hosts
 from tests.e2e.https.manual import blocks
 from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import eventually
 
-PAGE, COMPOSE_PAGE = "howto/swarm.md", "howto/compose.md"
+PAGE = "howto/swarm.md"
 APPLICATION = Path(__file__).with_name("shop")
 RATE = 10
 """GETs per second, and also POSTs per second. A POST takes 0.3 s."""
@@ -28,7 +29,7 @@ def wait_until(condition, what) -> float:
 
 
 class SwarmSite:
-    """The stack `site`. Commands are typed in ``~/site`` on the first host."""
+    """The stack `site`. Commands are typed in ``~/shop`` on the first host."""
 
     def __init__(self, rig: Rig, home: Path, docker_config: str) -> None:
         self.rig, self.home, self._docker_config = rig, home, docker_config
@@ -36,7 +37,7 @@ class SwarmSite:
         self.docker = rig.hosts[0].docker
 
     def type(self, commands: str) -> str:
-        return self.rig.type(self.rig.hosts[0], commands, self.home / "site", self._docker_config)
+        return self.rig.type(self.rig.hosts[0], commands, self.home / "shop", self._docker_config)
 
     def append(self, path: str, text: str) -> None:
         with (self.home / path).open("a") as file:
@@ -44,24 +45,21 @@ class SwarmSite:
 
     def prepare(self) -> None:
         """Create the image and the files that a reader of the Compose page has."""
-        shutil.copytree(APPLICATION, self.home / "shop")
-        (self.home / "site").mkdir()
-        copy_files, dockerfile, build = blocks(COMPOSE_PAGE, "Build the images")
-        self.type(copy_files.replace("images/build", f"cd {ROOT}"))
-        self.append("shop/Dockerfile", dockerfile)
-        self.type(build)
-        self.type(*blocks(COMPOSE_PAGE, "Make a key"))
-        compose_file, settings, _ = blocks(COMPOSE_PAGE, "Start the site")
-        self.append("site/compose.yaml", compose_file)
-        self.append("site/lb/lb.toml", settings)
-        self.append("site/.env", "RELEASE=1\n")
+        write_plain_shop(self.home / "shop")
+        shutil.copy(ROOT / "deploy/swarm/stack.yaml", self.home / "shop")
+        self.append("shop/lb/lb.toml", *blocks(COMPOSE_PAGE, "Add a health check"))
+        tags, build = blocks(COMPOSE_PAGE, "Name your releases")
+        make_key, *secrets = blocks(COMPOSE_PAGE, "Make a key")
+        for diff in (tags, *secrets):
+            apply_diff(self.home / "shop/compose.yaml", diff)
+        self.type(make_key + build)
 
     def start(self) -> None:
         """Create the swarm, and start the stack."""
         self.type("sed -i /encrypted/d stack.yaml")  # not every kernel has ESP
         self.type(*blocks(PAGE, "Create the swarm"))
         variables, deploy, check = blocks(PAGE, "Start the stack")
-        self.append("site/stack.env", variables)
+        self.append("shop/stack.env", variables)
         self.type(deploy)
         self.wait_for_rotation()
         # The status warns until the load balancer has given up on the servers of the Compose site.

@@ -1,7 +1,6 @@
 """The README's site hides restarts and rebuilds. A crash fails only requests that a server had received."""
 
 import json
-import re
 import shutil
 import subprocess
 import sys
@@ -13,8 +12,8 @@ import pytest
 
 from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES
+from tests.e2e.containers.readme_site import write_site
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
-from tests.support.readme import README
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1500), NEEDS_RIG]
@@ -33,11 +32,9 @@ CRASHES = {
 
 
 def write_project(directory: Path, replicas: int) -> None:
-    dockerfile, compose_file = re.findall(r"```(?:dockerfile|yaml)\n(.*?)```", README.read_text(), re.DOTALL)
     command = 'CMD ["sh", "-c", "echo $$ >/pid; exec python3 /ledger.py serve"]'
-    (directory / "Dockerfile").write_text(f"FROM {BASES[1]}\n{dockerfile}COPY ledger.py release /\n{command}")
-    (directory / "compose.yaml").write_text(compose_file)
-    web = {"restart": "unless-stopped", "volumes": ["./ledger:/ledger"], "deploy": {"replicas": replicas}}
+    write_site(directory, f"FROM {BASES[1]}", f"COPY ledger.py release /\n{command}")
+    web = {"volumes": ["./ledger:/ledger"], "deploy": {"replicas": replicas}}
     (directory / "compose.override.yaml").write_text(json.dumps({"services": {"web": web}}))
     shutil.copy(APPLICATION, directory)
     (directory / "release").touch()

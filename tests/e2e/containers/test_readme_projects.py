@@ -3,24 +3,20 @@
 The network is internal, so requests go to the load balancer's container instead of a published port.
 """
 
-import re
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.build import PREFIX, build_agent
-from tests.e2e.containers.engine import BASES, ComposeSite, Images, internal_network
+from tests.e2e.containers.engine import ComposeSite, Images, internal_network
+from tests.e2e.containers.readme_site import Reader, write_plain_shop
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.load import REQUEST_TIMEOUT, Http, Load, Traffic
-from tests.support.readme import README
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
-APPLICATION = Path(__file__).with_name("shop") / "app.py"
 RATE = 5
 """GETs per second, and also POSTs per second. A POST takes 0.3 s."""
 
@@ -34,22 +30,10 @@ def network(new_site) -> Iterator[str]:
 @contextmanager
 def readme_project(name: str, folder: Path, images: Images, compose_v2: str, network: str, replicas: int):
     """Start the README's site as the project `name`, whose default network is `network`."""
-    dockerfile, compose_file = re.findall(r"```(?:dockerfile|yaml)\n(.*?)```", README.read_text(), re.DOTALL)
-    folder.mkdir(exist_ok=True)
-    shutil.copy(APPLICATION, folder)
-    dockerfile = dockerfile.replace("gossip-agent", build_agent(images))
-    (folder / "Dockerfile").write_text(
-        f'FROM {BASES[1]}\n{dockerfile}CMD ["python3", "app.py"]\nCOPY app.py /\n'
-    )
-    compose_file = compose_file.replace("gossip-haproxy", f"{images.prefix}-haproxy")
-    compose_file = compose_file.replace("replicas: 3", f"replicas: {replicas}")
-    compose_file = compose_file.replace("build: .\n", f"build: .\n    image: {PREFIX}-readme-{name}\n")
-    compose_file = re.sub(r" +ports: .*\n", "", compose_file)
-    compose_file += f"networks: {{default: {{name: {network}, external: true}}}}\n"
-    (folder / "compose.yaml").write_text(compose_file)
+    write_plain_shop(folder)
     with ComposeSite(f"{network}-{name}", images, [str(folder / "compose.yaml")]) as site:
         site.use_plugin(compose_v2)
-        site.compose("up", "-d", "--build", timeout=500)
+        Reader(site, images, folder).start(replicas, f"{{default: {{name: {network}, external: true}}}}")
         wait_until_all_serve(site)
         yield site
 
@@ -92,11 +76,11 @@ def rebuild(site: ComposeSite, folder: Path) -> None:
 )
 def test_restart_and_rebuild_fail_no_request(images, compose_v2, network, tmp_path, show, replicas, changes):
     traffic = [Traffic(method, RATE, Http(method)) for method in ("GET", "POST")]
-    with readme_project("shop", tmp_path, images, compose_v2, network, replicas) as site:
+    with readme_project("shop", tmp_path / "shop", images, compose_v2, network, replicas) as site:
         with Load([site.container("haproxy").address], traffic, REQUEST_TIMEOUT) as load:
             for change in changes:
                 load.wait_for(2 * RATE)
-                change(site, tmp_path)
+                change(site, tmp_path / "shop")
                 wait_until_all_serve(site)
             load.wait_for(2 * RATE)
         show(f"{load}, the slowest in {load.slowest:.1f} s")

@@ -17,7 +17,6 @@ from tests.e2e.containers.engine import EngineError, Images
 from tests.e2e.containers.rig import NEEDS_RIG, DockerHost
 from tests.e2e.containers.swarm import (
     APPLICATION,
-    COMPOSE_PAGE,
     PAGE,
     RATE,
     SwarmSite,
@@ -45,7 +44,7 @@ POSTS_IN_FLIGHT = 3
 def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SwarmSite]:
     """A site that has run under Compose before, and has kept its load balancer's volume."""
     with prepared_site(images, tmp_path_factory.mktemp("home"), compose_v2) as made:
-        made.type(blocks(COMPOSE_PAGE, "Start the site")[-1])
+        made.type("docker compose up -d --wait")
         made.start()
         made.docker("stack", "deploy", "--resolve-image=never", "-c", str(APPLICATION / "dns.yaml"), "dns")
         yield made

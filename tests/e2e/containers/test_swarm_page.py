@@ -7,11 +7,11 @@ import pytest
 
 from tests.e2e.containers.authority import authority_on
 from tests.e2e.containers.engine import Images
+from tests.e2e.containers.readme_site import add_https, apply_diff
 from tests.e2e.containers.rig import NEEDS_RIG
-from tests.e2e.containers.swarm import COMPOSE_PAGE, PAGE, SwarmSite, prepared_site, wait_until
+from tests.e2e.containers.swarm import PAGE, SwarmSite, prepared_site, wait_until
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import SHOP, blocks
-from tests.support.certificates import ROOT_CA
 
 pytestmark = [
     pytest.mark.docker,
@@ -48,7 +48,8 @@ def test_three_balancers_order_five_names(images: Images, compose_v2: str, tmp_p
         site.balancers = site.rig.hosts
         site.wait_for_rotation()
 
-        site.append("site/lb/lb.toml", "".join(f'"{name}" = "shop"\n' for name in names[1:]))
+        routes = "".join(f'+"{name}" = "web"\n' for name in names[1:])
+        apply_diff(site.home / "shop/lb/lb.toml", f" [lb.routes]\n{routes}")
         with authority_on(site.rig, tmp_path / "pebble") as authority:
             for name, host in zip(names, cycle(site.balancers)):
                 authority.resolve(name, host.address)
@@ -57,11 +58,7 @@ def test_three_balancers_order_five_names(images: Images, compose_v2: str, tmp_p
 
 def order_certificates(site: SwarmSite, authority: Authority, names: list[str]) -> None:
     """Follow the page about HTTPS, and wait until every load balancer serves every name."""
-    (setting,) = blocks(COMPOSE_PAGE, "Serve HTTPS")
-    setting += f'acme_directory = "{authority.url}"\nacme_ca_file = "/etc/gossip/ca.pem"\n'
-    settings = site.home / "site/lb/lb.toml"
-    settings.write_text(settings.read_text().replace("[lb]\n", f"[lb]\n{setting}"))
-    site.append("site/lb/ca.pem", ROOT_CA.pem.decode())
+    add_https(site.home / "shop", authority.url)
     (reload,) = blocks(PAGE, "Serve HTTPS, or change settings")
     site.type(reload.replace(BALANCERS, " ".join(host.address for host in site.balancers)))
 

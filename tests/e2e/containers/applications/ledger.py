@@ -38,7 +38,7 @@ class Server(ThreadingHTTPServer):
 
 def exchange(method):
     path, began = f"/{uuid4()}", time.monotonic()
-    connection = HTTPConnection("127.0.0.1", 8080, timeout=120)
+    connection = HTTPConnection("127.0.0.1", 80, timeout=120)
     try:
         connection.request(method, path, b"order" if method == "POST" else None)
         outcome = connection.getresponse().status

@@ -1,0 +1,65 @@
+"""A Django shop whose static files have other hashed names in each release. As a script, it collects them.
+
+The file `release` has the release's name. Some names stand for a fault.
+"""
+
+import socket
+import time
+from pathlib import Path
+
+from django.conf import settings
+from django.core.management import call_command
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.template import RequestContext, Template
+from django.urls import path
+
+RELEASE = Path("release").read_text()
+WARM_AT = time.monotonic() + (15 if RELEASE == "warm-up" else 0)
+PAGE = """{% load static %}<!DOCTYPE html><link rel="icon" href="data:,">
+<link rel="stylesheet" href="{% static 'site.css' %}"><script src="{% static 'site.js' %}"></script>
+<form method="post" action="/basket">{% csrf_token %}<button>Buy</button></form>"""
+
+settings.configure(
+    ALLOWED_HOSTS=["localhost", "shop.example.com"],
+    SECRET_KEY="protects nothing",
+    SECURE_PROXY_SSL_HEADER=("HTTP_X_FORWARDED_PROTO", "https"),
+    CSRF_TRUSTED_ORIGINS=["http://shop.example.com"],
+    ROOT_URLCONF=__name__,
+    INSTALLED_APPS=["django.contrib.staticfiles"],
+    MIDDLEWARE=[
+        "whitenoise.middleware.WhiteNoiseMiddleware",
+        "django.middleware.common.CommonMiddleware",
+        "django.middleware.csrf.CsrfViewMiddleware",
+    ],
+    TEMPLATES=[{"BACKEND": "django.template.backends.django.DjangoTemplates"}],
+    TIME_ZONE=None,
+    STATIC_URL="/static/",
+    STATIC_ROOT="/app/staticfiles",
+    STATICFILES_DIRS=["/app/assets"],
+    STORAGES={"staticfiles": {"BACKEND": "django.contrib.staticfiles.storage.ManifestStaticFilesStorage"}},
+)
+
+
+def respond(body, *, fails):
+    headers = {"X-Release": RELEASE, "X-Container": socket.gethostname()}
+    return HttpResponse(body, status=500 if fails else 200, headers=headers)
+
+
+def page(request):
+    fails = RELEASE == "bad-page" or time.monotonic() < WARM_AT
+    return respond(Template(PAGE).render(RequestContext(request)), fails=fails)
+
+
+def basket(_request):
+    return respond("thank you", fails=RELEASE == "bad-basket")
+
+
+urlpatterns = [path("", page), path("basket", basket)]
+application = get_wsgi_application()
+
+if __name__ == "__main__":
+    Path("assets").mkdir()
+    for name in ("site.css", "site.js"):
+        Path("assets", name).write_text(f"/* {RELEASE} */")
+    call_command("collectstatic", interactive=False)

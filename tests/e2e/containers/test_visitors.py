@@ -1,0 +1,144 @@
+"""What visitors see while the README's commands deploy a Django shop in read-only containers."""
+
+import os
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from tests.e2e.containers.engine import EngineError
+from tests.e2e.containers.readme_site import (
+    COMPOSE_PAGE,
+    DEPLOY,
+    DJANGO_LINES,
+    Reader,
+    apply_diff,
+    build_django,
+    write_site,
+)
+from tests.e2e.containers.site import names
+from tests.e2e.containers.visitors import Visitors
+from tests.e2e.https.manual import blocks
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
+
+BUILD, UPDATE = DEPLOY.splitlines()
+INSTANT_500 = """ENTRYPOINT ["gossip", "run", "--", "perl", "-MIO::Socket", "-e", \\
+"$SIG{PIPE} = 'IGNORE'; $s = IO::Socket::INET->new(Listen => 99, LocalPort => 8000); \\
+while ($c = $s->accept) { sysread $c, $_, 9999; print $c qq(HTTP/1.0 500 X\\n\\n); close $c }"]
+"""
+
+
+class Shop(Reader):
+    def build(self, release: str) -> None:
+        (self.folder / "release").write_text(release)
+        self.type(BUILD)
+
+    def visitors(self, **options) -> Visitors:
+        return Visitors(self.site.address(), **options)
+
+
+@pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)], ids=["one", "three"])
+def shop(request, new_site, images, compose_v2, tmp_path_factory) -> Iterator[Shop]:
+    folder = tmp_path_factory.mktemp("home") / "shop"
+    write_site(folder, f"FROM {build_django(images)}", DJANGO_LINES)
+    (folder / "release").write_text("1")
+    with new_site() as site:
+        site.use_plugin(compose_v2)
+        made = Shop(site, images, folder)
+        made.edit("compose.yaml", "build: .\n", "build: .\n    read_only: true\n")
+        made.start(request.param)
+        yield made
+
+
+@pytest.mark.parametrize("release", ["warm-up", *(pytest.param(r, marks=pytest.mark.soak) for r in "21")])
+def test_good_release_or_rollback_fails_no_request(shop, show, release):
+    shop.build(release)
+    with shop.visitors() as visitors:
+        shop.type(UPDATE)
+    show(f"{release}: {visitors}")
+    assert not visitors.failures
+    assert visitors.latest_releases == {release}
+    updated = names(shop.site)
+    shop.type("docker compose up -d")
+    assert names(shop.site) == updated
+
+
+@pytest.mark.parametrize(
+    "lines", [pytest.param("", marks=pytest.mark.soak), INSTANT_500], ids=["django", "instant"]
+)
+def test_release_that_fails_its_check_gets_no_request(shop, show, lines):
+    old = names(shop.site)
+    shop.append("Dockerfile", lines)
+    shop.build("bad-page")
+    shop.edit("Dockerfile", lines, "")
+    # Only requests without a cookie would reach the new container.
+    with shop.visitors(uses_cdn=True) as visitors, pytest.raises(EngineError, match="not ready"):
+        shop.type(f"{UPDATE} --wait 12s")
+    show(f"failing check: {visitors}")
+    assert (visitors.failures, visitors.broken_pages) == ({}, 0)
+    assert "bad-page" not in visitors.releases
+    assert names(shop.site) == old
+
+
+def test_release_that_fails_only_returning_visitors_stops_beside_an_old_container(shop, show):
+    old = names(shop.site)
+    shop.build("bad-basket")
+    with shop.visitors() as visitors, pytest.raises(EngineError, match="the soak failed"):
+        shop.type(UPDATE)
+    kept = names(shop.site) & old
+    show(f"bad basket: {visitors}, {len(kept)} of {len(old)} old containers left")
+    assert kept
+    assert set(visitors.failures) - {"file 404"} == {"basket 500"}  # visitors may return to their container
+    if kept == old:
+        assert "bad-basket" not in visitors.latest_releases
+    else:
+        shop.build("1")
+        shop.type(f"{UPDATE} --soak 0s")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "soak: comparing",
+        *(
+            pytest.param(each, marks=pytest.mark.soak)
+            for each in ("", "checking the new", "removing the old")
+        ),
+    ],
+    ids=["soak", "creation", "check", "removal"],
+)
+def test_site_serves_after_update_is_killed_and_the_next_update_succeeds(shop, show, line):
+    old = names(shop.site)
+    shop.build("1")
+    with shop.visitors() as visitors:
+        with shop.spawn(UPDATE) as update:
+            if line:
+                assert any(line in shown for shown in update.stderr)
+            else:
+                eventually(lambda: set(shop.type("docker compose ps -aq web | cut -c -12").split()) - old)
+            os.killpg(update.pid, signal.SIGKILL)
+        visitors.wait_for_pages(5)
+        shop.type(f"{UPDATE} --soak 0s")
+    show(f"killed at {line!r}: {visitors}")
+    assert set(visitors.failures) <= {"file 404"}  # visitors may return to their container
+    assert names(shop.site).isdisjoint(old)
+    containers = shop.type("docker compose ps -a --format '{{.Name}}' web").split()
+    assert [name.count(".") for name in containers] == [0] * len(old)
+
+
+def test_no_page_breaks_with_the_recipe_for_static_files(shop, show):
+    dockerfile, override, publish, route = blocks(COMPOSE_PAGE, "Serve the static files of all releases")
+    shop.append("static.Dockerfile", dockerfile)
+    shop.append("compose.override.yaml", override)
+    shop.build("1")
+    shop.type(publish)
+    with shop.visitors(count=3) as visitors, shop.visitors(count=3, uses_cdn=True) as without_cookies:
+        apply_diff(shop.folder / "lb/lb.toml", route)
+        shop.type(*blocks(COMPOSE_PAGE, "Reload the settings"))
+        shop.build("3")
+        shop.type(publish + UPDATE)
+    show(f"static files: {visitors}; without cookies: {without_cookies}")
+    for each in (visitors, without_cookies):
+        assert (each.failures, each.broken_pages, each.latest_releases) == ({}, 0, {"3"})
