@@ -125,6 +125,15 @@ def test_broken_image_leaves_the_old_containers_and_no_request_fails(shop: Shop,
     assert tally.answered == tally.sent > 0, tally.failures
 
 
+def test_image_that_fails_only_the_check_of_update_gets_no_request(shop: Shop) -> None:
+    before = shop.servers()
+    shop.release("errors")
+    with shop.load() as tally, pytest.raises(EngineError, match="not ready: "):
+        shop.site.update("web", "--check", "/", "--wait", "8s")
+    shop.assert_kept(before, REPLICAS)
+    assert tally.answered == tally.sent > 0, tally.failures
+
+
 @pytest.mark.soak
 def test_soak_rejects_an_image_that_answers_500_behind_a_passing_check(shop: Shop) -> None:
     before = shop.servers()
