@@ -38,6 +38,8 @@ if TYPE_CHECKING:
     from lb.sim.servers import SocketAddress
 
 CHECK_TIMEOUT = 2.0
+SYN_RETRY = 1.0
+"""Seconds after which TCP repeats the lost SYN of a health check."""
 CONNECT_TIMEOUT, STICKY_CONNECT_TIMEOUT = 4.0, 12.0
 MAX_SPREAD = 0.01
 """Seconds within which a new worker starts the first check of each server."""
@@ -345,13 +347,19 @@ class SimulatedHAProxy:
         if server.is_disabled:
             self._check_after(DOWNINTER, worker, server)
             return
-        found = self._connect(server.address)
         server.check_at = inf
+        self._send_check(worker, server, waited=0.0)
+
+    def _send_check(self, worker: SimulatedWorker, server: WorkerServer, waited: float) -> None:
+        found, at = self._connect(server.address), self._schedule.now
+        if found is ConnectFailure.SILENT and not waited:
+            self._schedule.at(at + SYN_RETRY, partial(self._send_check, worker, server, SYN_RETRY))
+            return
         if isinstance(found, ServerProcess) and not found.passes_check:
             found = ConnectFailure.UNHEALTHY
         if isinstance(found, ServerProcess):
             self.passed_check_at[server.address] = at
-        wait = CHECK_TIMEOUT if found is ConnectFailure.SILENT else 0.0
+        wait = CHECK_TIMEOUT - waited if found is ConnectFailure.SILENT else 0.0
         self._schedule.at(at + wait, partial(self._checked, worker, server, found))
 
     def _checked(
