@@ -94,10 +94,10 @@ class UserConfig:
         preferred = [proxy for proxy in unnamed if proxy.is_http] or unnamed
         return preferred[0].section if preferred else None
 
-    def editable_defaults(self) -> Iterator[Proxy]:
-        """Yield the ``defaults`` sections of this file, except those that begin inside an ``.if`` block."""
+    def editable(self, *keywords: str) -> Iterator[Proxy]:
+        """Yield this file's sections with one of the `keywords`, unless they begin in an ``.if`` block."""
         for section in self.sections:
-            if section.keyword == "defaults" and not self._depths[section.header.number][0]:
+            if section.keyword in keywords and not self._depths[section.header.number][0]:
                 yield self._proxies[section.header]
 
     def global_lines(self) -> tuple[Line, ...]:

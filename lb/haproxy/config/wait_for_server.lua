@@ -5,8 +5,9 @@ local MAX_PER_BACKEND = 1000
 local MAX_PASSES = 64 -- through the listener; each reload and each failed release adds two
 local RELEASE_GAP_MS, MAX_RELEASE_MS = 40, 10000
 local FEW_REQUESTS = 8
+local STICKY_DELAY_MS = 600 -- servers that recover together pass their health checks up to 500 ms apart
 local LISTENER_SLOTS = 1000000000 -- the maxconn of the backup server that leads to the listener
-local ID_HEADER = "X-Gossip-Wait"
+local ID_HEADER = "X-Gossip-Wait" -- a key in the listener's table, a comma, and the sticky cookie's server
 local ALL = "*" -- counts the requests of all backends
 
 -- HAProxy can abort a waiting request without running any more of its Lua code. So nothing is ever
@@ -34,8 +35,13 @@ local function waiting(name)
     return math.max(counts[name] or 0, previous_counts[name] or 0)
 end
 
--- Half of HAProxy's connections remain for the backends that have servers.
-local function may_wait(backend, connections_per_request)
+-- Half of the connections of HAProxy, and of each frontend, remain for the backends that have servers.
+local function may_wait(txn, backend, connections_per_request)
+    for name, limit in (txn:get_var("txn.lb_frontends") or ""):gmatch("([^/=]+)=([1-9]%d*)") do
+        if core.frontends[name] and math.min(txn.f:fe_conn(name), waiting(ALL) + 1) > limit // 2 then
+            return false
+        end
+    end
     maxconn = maxconn or core.get_info()["Maxconn"]
     local max_total = maxconn // 2 // connections_per_request
     return waiting(backend) < MAX_PER_BACKEND and waiting(ALL) < max_total
@@ -48,18 +54,23 @@ local function release_time(backend)
     return math.min(at, now_ms() + MAX_RELEASE_MS)
 end
 
--- Return true once can_end does and it is this request's turn, or false at the deadline.
--- Servers that keep up need no turns. requests_at_servers shows that.
-local function wait(backend, deadline, can_end, requests_at_servers)
+-- Return true once is_over does, or once has_server has for delay_ms and it is this request's turn.
+-- Servers that keep up need no turns. requests_at_servers shows that. At the deadline, any server will do.
+local function wait(txn, backend, deadline, delay_ms, is_over, has_server, requests_at_servers)
     local counted_in, release_at
+    local earliest = 0
     while now_ms() < deadline do
         if counted_in ~= current_second() then
             counted_in = second
             counts[backend] = (counts[backend] or 0) + 1
             counts[ALL] = (counts[ALL] or 0) + 1
         end
-        if not can_end() then
-            release_at = nil
+        if is_over() then
+            return true
+        elseif not has_server() then
+            release_at, earliest = nil, now_ms() + delay_ms
+        elseif now_ms() < earliest or txn.f:queue(backend) > 0 then
+            -- In HAProxy's queue, `timeout queue` would end the wait early.
         elseif requests_at_servers() < FEW_REQUESTS then
             return true
         else
@@ -70,7 +81,20 @@ local function wait(backend, deadline, can_end, requests_at_servers)
         end
         core.msleep(POLL_MS) -- never 0, which crashes HAProxy 3.0
     end
-    return can_end()
+    return has_server()
+end
+
+local function is_old_worker(txn)
+    return txn.c:iif(txn.f:stopping(), "yes", "no") == "yes"
+end
+
+-- The rule before the backup server. At the global maxconn, the listener could not even reject a request.
+local function reject_if_full(txn)
+    local info = core.get_info()
+    local not_accepted = txn.f:srv_conn(txn.f:be_name() .. "/lb:wait") - txn.f:fe_conn("lb:wait")
+    if info.CurrConns + math.max(0, not_accepted) >= info.Maxconn and not is_old_worker(txn) then
+        txn:set_var("txn.lb_no_server", 1)
+    end
 end
 
 -- The rule of the listener. Its socket has the name of the backend.
@@ -78,34 +102,50 @@ local function wait_in_listener(txn, timeout_ms)
     local backend = txn.f:so_name()
     txn:set_var("txn.lb_no_server", 1) -- stays set if HAProxy aborts this action
     -- A request that has passed the listener before brings its deadline in the PROXY header.
-    local deadline, passes = (txn.f:fc_pp_unique_id() or ""):match("^lb:wait:(%d+):(%d+)$")
+    local deadline, passes, tried = (txn.f:fc_pp_unique_id() or ""):match("^lb:wait:(%d+):(%d+)(!?)$")
     deadline = math.min(tonumber(deadline) or math.maxinteger, now_ms() + tonumber(timeout_ms))
     passes = (tonumber(passes) or 0) + 1
-    txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d", deadline, passes))
 
-    local id = txn.sf:req_fhdr(ID_HEADER)
+    -- A client can forge this header, but cannot guess a key, and could as well send the cookie itself.
+    local id, sticky = txn.sf:req_fhdr(ID_HEADER):match("^([^,]*),?([^%s,;~]*)")
     txn.http:req_del_header(ID_HEADER)
+    if sticky ~= "" then
+        txn:set_var("txn.lb_sticky", sticky)
+    end
 
     -- The table's entry lasts as long as the previous pass, which ends when the client gives up.
     local function is_tracked()
         return (txn.c:table_conn_cur(id, "lb:wait") or 0) > 0
     end
 
+    -- Only one pass may retry, or a request that crashes its server would do so after each restart.
+    local has_own_header = is_tracked() or (passes > 1 and id ~= "")
+    local is_untried = has_own_header and tried ~= "!"
+    if is_untried then
+        txn:set_var("txn.lb_untried", 1)
+    end
+    txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d%s", deadline, passes, is_untried and "" or "!"))
+
     -- An old worker gets no more servers. Its backup server leads to the listener of the new worker.
-    local function can_end()
-        local is_old_worker = txn.c:iif(txn.f:stopping(), "yes", "no") == "yes"
-        return is_old_worker or not is_tracked() or txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
+    local function is_over()
+        return is_old_worker(txn) or not is_tracked()
+    end
+
+    local function has_server()
+        return txn.f:be_conn_free(backend) < LISTENER_SLOTS // 2
     end
 
     local function requests_at_servers()
         return txn.f:be_conn(backend) - txn.f:srv_conn(backend .. "/lb:wait")
     end
 
-    if passes > MAX_PASSES or not may_wait(backend, 2) then
+    if passes > MAX_PASSES or not may_wait(txn, backend, 2) then
         return
     end
+    local delay_ms = sticky == "" and 0 or STICKY_DELAY_MS
     -- A previous pass that has tried a server, or is in an old worker, has no entry. The next pass adds one.
-    if not is_tracked() or (wait(backend, deadline, can_end, requests_at_servers) and is_tracked()) then
+    if not is_tracked()
+        or (wait(txn, backend, deadline, delay_ms, is_over, has_server, requests_at_servers) and is_tracked()) then
         txn:unset_var("txn.lb_no_server")
     end
 end
@@ -122,19 +162,26 @@ local function wait_in_backend(txn, timeout_ms)
         return txn.f:be_conn(backend) - waiting(backend)
     end
 
-    if may_wait(backend, 1) then
-        wait(backend, now_ms() + tonumber(timeout_ms), has_server, requests_at_servers)
+    if may_wait(txn, backend, 1) then
+        wait(txn, backend, now_ms() + tonumber(timeout_ms), 0, function() end, has_server, requests_at_servers)
     end
 end
 
-local function remove_last_header(txn, name)
-    local values = txn.http:req_get_headers()[name:lower()] or {} -- numbered from 0
-    txn.http:req_del_header(name)
+-- side is "req" or "res".
+local function remove_last_header(txn, side, name)
+    local values = txn.http[side .. "_get_headers"](txn.http)[name:lower()] or {} -- numbered from 0
+    txn.http[side .. "_del_header"](txn.http, name)
     for index = 0, #values - 1 do
-        txn.http:req_add_header(name, values[index])
+        txn.http[side .. "_add_header"](txn.http, name, values[index])
     end
 end
 
+core.register_action("gossip_reject_if_full", { "http-req" }, reject_if_full)
 core.register_action("gossip_wait_in_listener", { "http-req" }, wait_in_listener, 1)
 core.register_action("gossip_wait_for_server", { "http-req" }, wait_in_backend, 1)
-core.register_action("gossip_remove_last_header", { "http-req" }, remove_last_header, 1)
+core.register_action("gossip_remove_last_header", { "http-req" }, function(txn, name)
+    remove_last_header(txn, "req", name)
+end, 1)
+core.register_action("gossip_remove_last_cookie", { "http-res" }, function(txn)
+    remove_last_header(txn, "res", "Set-Cookie")
+end)

@@ -16,7 +16,14 @@ from lb.haproxy.config.proxy import Proxy
 SCRIPT = Path(__file__).with_suffix(".lua")
 COPY_NAME = ".lb.wait.lua"
 BACKEND_ACTION = "lua.gossip_wait_for_server"
+LIMITS_ACTION = "set-var(txn.lb_frontends)"
 WILL_WAIT_ACTION = "set-var(txn.lb_will_wait)"
+LISTENER_SLOTS = 1_000_000_000
+"""The backup server's ``maxconn``. It shows in ``be_conn_free`` exactly if the backend has no other server.
+
+HAProxy has no fetch that tells a backup server in use from an active server.
+"""
+HAS_NO_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
 _CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"
@@ -41,9 +48,10 @@ def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
     """Yield the operator's tests of whether servers are UP. The rules of `wait_for_server` do not count."""
     for section in sections:
         for line in section.lines:
-            if BACKEND_ACTION in line.words or WILL_WAIT_ACTION in line.words:
+            text = " ".join(line.words)
+            if any(own in text for own in (BACKEND_ACTION, LIMITS_ACTION, WILL_WAIT_ACTION, HAS_NO_SERVER)):
                 continue
-            for fetch in _STATE_FETCH.finditer(" ".join(line.words)):
+            for fetch in _STATE_FETCH.finditer(text):
                 yield StateFetch(fetch["counted"] or fetch[3] or section.name, line, not fetch["one"])
 
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.managed_block import STATE_KEYWORDS
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import sections, unquoted
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
@@ -70,9 +71,13 @@ def rendered_backends(renderer: ConfigRenderer, plan: Plan) -> Mapping[str, Prox
 
 def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:
     """Yield a note for each backend of `plan` in which `wait_for_server` covers only some requests."""
+    proxies = parse_config(renderer.render(plan)).proxies
     for name, waiting in renderer.waiting_in(plan).items():
         if waiting.limitation:
             yield f"wait_for_server in backend {name}: {waiting.limitation}"
+        elif waiting.uses_listener and "mark-down" not in proxies[name].default_options:
+            limitation = "with your default-server options, requests fail until crashed servers are DOWN"
+            yield f"wait_for_server in backend {name}: {limitation}"
 
 
 def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:

@@ -24,6 +24,7 @@ from lb.haproxy.config.managed_block import (
     remove_managed_blocks,
 )
 from lb.haproxy.config.parser import (
+    BACKEND_SECTIONS,
     BLANK_DIGEST,
     DEFAULT_WEIGHT,
     DIGEST_VARIABLE,
@@ -123,10 +124,14 @@ class ManagedBlockRenderer:
         point, lines = self._global
         lines += (f"setenv {self._variable} {BLANK_DIGEST}", *listener_section(self._waiting.values()))
         parts = {self._above[point.above]: make_managed_block(lines, point.indent)}
-        for defaults in self.file.editable_defaults() if self._waiting else ():
+        for defaults in self.file.editable("defaults") if self._waiting else ():
             if defaults.is_http and defaults.find("option", "abortonclose") is None:
                 point = self.file.end_of(defaults.section)
                 parts[self._above[point.above]] = make_managed_block(DEFAULTS_LINES, point.indent)
+        for other in self.file.editable(*BACKEND_SECTIONS):
+            if other.section.name in self._waiting.keys() - self.proxies.keys():
+                point, waiting = self.file.end_of(other.section), self._waiting[other.section.name]
+                parts[self._above[point.above]] = make_managed_block(waiting.lines, point.indent)
         for backend in self._managed_servers(plan).backends:
             proxy, protection = self.proxies[backend.name], self.protections[backend.name]
             has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
@@ -200,7 +205,7 @@ def _plan_waiting(proxies: Mapping[str, Proxy], config: RenderConfig, file: User
     for name, proxy in proxies.items():
         if waits[name] and not proxy.is_http:
             raise ConfigError(f"wait_for_server needs HTTP mode: set it to 'off' in [lb.backend.{name}]")
-    return plan_waiting(proxies.values(), waits, file.all_sections, config.directory)
+    return plan_waiting(file.editable(*BACKEND_SECTIONS), waits, file.all_sections, config.directory)
 
 
 def _global_part(

@@ -11,8 +11,9 @@ An old worker gets no more servers. It starts the second pass at once, whose bac
 listener of the new worker. The socket is abstract, because a chroot would hide a file.
 
 The other lines make the two passes act like one: each rule of the backend runs once, and the PROXY protocol
-carries the client's address. A backend for which that is impossible gets a single rule that waits before the
-first connection attempt. `_blockers` decides that.
+carries the client's address. A request header carries what the first pass has removed, and a response header
+lets the first pass make all error pages. A backend for which that is impossible gets a single rule that waits
+before the first connection attempt. `_blockers` decides that.
 """
 
 import re
@@ -22,36 +23,51 @@ from itertools import pairwise
 
 from msgspec import Struct
 
+from lb.haproxy.config import wait_for_server
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
-from lb.haproxy.config.proxy import Proxy, seconds_of
+from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
-from lb.haproxy.config.wait_for_server import BACKEND_ACTION, NO_SERVER_RULE, WILL_WAIT_ACTION, state_fetches
+from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, LISTENER_SLOTS, NO_SERVER_RULE, state_fetches
 
-LISTENER_SLOTS = 1_000_000_000
-"""The backup server's ``maxconn``. It shows in ``be_conn_free`` exactly if the backend has no other server.
-
-HAProxy has no fetch that tells a backup server in use from an active server.
-"""
+MAX_BACKLOG = 1000
+"""The most connections of one backend that the kernel queues for the listener."""
 SERVER_ID = 2**31 - 1
 """Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
 DEFAULTS_LINES = (".if !version_atleast(3.0)", "option abortonclose", ".endif")
 """Early versions notice a closed connection only if the frontend has inherited this option."""
+NO_WAIT_LINES = (DEFAULTS_LINES[0], "no option abortonclose", ".endif")
 NEEDS_RESPONSE = "{ req.hdr(upgrade) -m found } || { req.hdr(expect) -m found }"
 """The clients that send their data only after a first response, such as a WebSocket's."""
 _ID_HEADER = "X-Gossip-Wait"
+_ERROR_HEADER = "X-Gossip-Error"
+_ERRORS = ("502", "503", "504")
+_IDEMPOTENT = "{ method GET HEAD OPTIONS PUT DELETE TRACE }"
+_TEMPLATE_RETRY_RULE = ("http-request", "disable-l7-retry", "unless", "idempotent")
+_IS_CACHEABLE = (
+    "{ status 200 203 204 206 300 301 404 405 410 414 501 } { res.hdr(cache-control) -m sub max public } "
+    "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
+)
 _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"
 _SERVER_CHOICE = ("balance", "use-server", "stick", "default-server", "server", "server-template")
 _SECOND_PASS_LINES = (*_SERVER_CHOICE, "tcp-request", "tcp-response", "force-persist", "ignore-persist")
-_CLIENT_STATE = re.compile(r"\bvar\((?:txn|req|sess)\.|\bssl_(?:fc|c_)|send-proxy-v2-ssl|capture\.req|%ID\b")
+_CLIENT_STATE = re.compile(
+    r"\bvar\((?:txn|req|sess)\.|\bssl_(?:fc|c_)|send-proxy-v2-ssl|proxy-v2-options|capture\.req|%ID\b"
+    r"|\bunique-id|\bcache-store|\bsc\d?[_-]|\b(?:fe|so)_(?:name|id)\b"
+)
 """Matches what only the first pass knows."""
 _SERVER_STATE = re.compile(r"%(?:\{[^}]*\})?s[ip]?\b|\bsrv_(?:name|id)\b|\bbc_")
 """Matches what only the second pass knows."""
+_SERVER_HEADER = re.compile(f"-header .*(?:{_SERVER_STATE.pattern})")
+_NAMED_BY_CLIENT = re.compile(r"use-server .?%\[(?:req\.|hdr|cook|url|path)(?!.*,map)")
+"""Matches a server's name that a client can choose, and that could therefore be the backup server's."""
+_COUNTER = re.compile(r"track-sc\(?(\d+)")
 _BLOCKING_LINES = (
     *(("option", name) for name in ("allbackups", "originalto", "forwarded")),
     *(("http-request", name) for name in ("set-timeout", "set-dst", "set-dst-port")),
     ("redirect",),
+    ("tcp-request", "content"),
 )
 _BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source", "crt"))
 """With ``crt``, the listener would let any local process use HAProxy's client certificate."""
@@ -77,25 +93,45 @@ class Waiting(Struct, frozen=True):
         return bool(self.listener_lines)
 
 
+class _Listener(Struct, frozen=True):
+    """The values for one backend's use of the listener."""
+
+    milliseconds: int
+    socket: str
+    backlog: int
+    counter: str  # the number of a stick counter that the operator does not use
+    limits_rule: str
+
+
 def plan_waiting(
     proxies: Iterable[Proxy], waits: Mapping[str, float], sections: Sequence[Section], directory: str
 ) -> dict[str, Waiting]:
-    """Return how each of the `proxies` waits that has its seconds in `waits`.
+    """Return the lines for each of the `proxies`, or {} if none of them has its seconds in `waits`.
 
     `sections` are all sections that HAProxy loads, and `directory` is the directory of haproxy.cfg.
     """
+    if not any(waits.values()):
+        return {}
     counted = {backend: line for backend, line, counts_servers in state_fetches(sections) if counts_servers}
-    site = _site_id(sections, directory)
+    site, backlog = _site_id(sections, directory), _backlog(sections, sum(map(bool, waits.values())))
+    all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
     found = {}
     for proxy in proxies:
         name = proxy.section.name
         if not (milliseconds := round(waits.get(name, 0.0) * 1000)):
+            routes = proxy.find("use_backend") or proxy.find("default_backend")
+            found[name] = Waiting(() if routes or proxy.find("option", "abortonclose") else NO_WAIT_LINES)
             continue
-        if blocker := counted.get(name) or next(_blockers(proxy), None):
-            found[name] = _wait_in_backend(proxy, milliseconds, blocker)
-        else:
-            socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
-            found[name] = _wait_in_listener(proxy, milliseconds, socket)
+        frontends = [each for each in all_frontends if _can_route(each.section, name)]
+        counters, limits_rule = _counter_rules([*frontends, proxy]), _limits_rule(frontends)
+        free_counters = [counter for counter in "210" if counter not in counters]
+        blocker = counted.get(name) or next(_blockers(proxy, frontends), None)
+        if blocker or not free_counters:
+            found[name] = _wait_in_backend(proxy, milliseconds, limits_rule, blocker or counters["2"])
+            continue
+        socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
+        listener = _Listener(milliseconds, socket, backlog, free_counters[0], limits_rule)
+        found[name] = _wait_in_listener(proxy, listener)
     return found
 
 
@@ -111,8 +147,10 @@ def listener_section(backends: Iterable[Waiting]) -> tuple[str, ...]:
         "option abortonclose",
         "stick-table type string len 36 size 100k expire 1s store conn_cur",
         "unique-id-format %[var(txn.lb_wait)]",
-        "# The second pass skips the rule that says which requests may run twice.",
-        "http-request disable-l7-retry",
+        "# Mark the errors that HAProxy has made, so that the first pass can use its frontend's pages.",
+        f"http-after-response set-header {_ERROR_HEADER} %ST",
+        f"http-after-response del-header {_ERROR_HEADER} if {{ var(txn.lb_responded) -m found }} || "
+        f"!{{ res.hdr({_ERROR_HEADER}) {' '.join(_ERRORS)} }}",
     )
     return f"listen {WAIT_NAME}", *(f"    {line}" for line in (*general, *lines, "use_backend %[so_name]"))
 
@@ -126,18 +164,52 @@ def frontend_rules(longest_wait: float, timeout_client: str) -> tuple[str, ...]:
     return ".if version_atleast(2.9)", rule, ".endif"
 
 
-def _blockers(proxy: Proxy) -> Iterator[Line]:
-    """Yield the lines of `proxy` whose meaning a backup server or a second pass would change."""
-    for words in _BLOCKING_LINES:
-        line = proxy.find(*words)
-        if line is not None and line.words[0] != "no":
-            yield line
-    own = set(proxy.section.lines)
+def _can_route(frontend: Section, backend: str) -> bool:
+    """Return whether `frontend` may send requests to `backend`."""
+    rules = (line.words for line in frontend.lines if line.words[0] in ("use_backend", "default_backend"))
+    targets = [unquoted(word) for words in rules for word in words[1:2]]
+    if frontend.keyword == "listen":
+        targets.append(frontend.name)
+    return any(target == backend or "%" in target for target in targets)
+
+
+def _limits_rule(frontends: Iterable[Proxy]) -> str:
+    """Return the rule that gives the script the ``maxconn`` of each frontend that has one."""
+    limits = ((each.section.name, line.words[-1]) for each in frontends if (line := each.find("maxconn")))
+    pairs = "/".join(f"{name}={limit}" for name, limit in limits if limit.isdecimal())
+    return f"http-request {wait_for_server.LIMITS_ACTION} str(/{pairs})"
+
+
+def _counter_rules(proxies: Iterable[Proxy]) -> dict[str, Line]:
+    """Return a rule for each stick counter that `proxies` use. HAProxy ignores a counter's second rule."""
+    lines = (line for proxy in proxies for line in proxy.effective_lines)
+    return {number: line for line in lines for number in _COUNTER.findall(" ".join(line.words))}
+
+
+def _backlog(sections: Sequence[Section], backends: int) -> int:
+    """Return a backlog at which the queues of all `backends` together stay below the global ``maxconn``.
+
+    The listener accepts nothing at that limit. If all clients were in its queues, none would ever leave.
+    """
+    lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
+    limits = (int(words[-1]) for words in lines if words[0] == "maxconn" and words[-1].isdecimal())
+    return min([MAX_BACKLOG, *(max(1, limit // (backends + 3)) for limit in limits if limit)])
+
+
+def _blockers(proxy: Proxy, frontends: Iterable[Proxy]) -> Iterator[Line]:
+    """Yield the lines of `proxy` and its `frontends` that a backup server or a second pass would change."""
+    for frontend in (each for each in frontends if each != proxy):
+        yield from filter(None, (_rule_that_reads(frontend, each, _SERVER_HEADER) for each in RESPONSE_RULES))
+    found = filter(None, (proxy.find(*words) for words in _BLOCKING_LINES))
+    yield from (line for line in found if line.words[0] != "no")
+    own, sticky_value = set(proxy.section.lines), f"%[req.cook({_cookie_name(proxy)})]"
     for line in (*proxy.effective_lines, *proxy.section.lines):
         keyword = line.words[0]
         if keyword in ("http-request", *RESPONSE_RULES) and line not in own:
             yield line  # the rules of a ``defaults`` section run before a rule could skip them
         if keyword in _SECOND_PASS_LINES and _CLIENT_STATE.search(" ".join(line.words)):
+            yield line
+        if _NAMED_BY_CLIENT.match(" ".join(line.words[:2])) and line.words[1] != sticky_value:
             yield line
         if keyword == "default-server" and not _BLOCKING_OPTIONS.isdisjoint(line.words):
             yield line
@@ -149,66 +221,91 @@ def _blockers(proxy: Proxy) -> Iterator[Line]:
             yield needs_second_pass
 
 
-def _wait_in_backend(proxy: Proxy, milliseconds: int, blocker: Line) -> Waiting:
+def _wait_in_backend(proxy: Proxy, milliseconds: int, limits_rule: str, blocker: Line) -> Waiting:
     # An old worker gets no more servers. In HAProxy 2.6, its ``nbsrv`` is 0 even if its servers are UP.
-    rule = f"http-request {BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
+    rule = f"http-request {wait_for_server.BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
     limitation = (
         f"because of '{' '.join(blocker.words)}', requests wait only if they arrive while no server is UP, "
         "and fail if HAProxy is reloaded meanwhile"
     )
-    return Waiting((*_options(proxy, milliseconds), rule), limitation=limitation)
+    return Waiting((*_options(proxy), f"{limits_rule} if {{ nbsrv eq 0 }}", rule), limitation=limitation)
 
 
-def _wait_in_listener(proxy: Proxy, milliseconds: int, socket: str) -> Waiting:
-    name = proxy.section.name
+def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
     inherited = (_CANCELLED_OPTIONS.get(keyword) for keyword in sorted(proxy.server_keywords()))
     server = (
-        *(f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick", *filter(None, inherited)),
-        f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} pool-max-conn 0",
+        f"server {WAIT_NAME} {listener.socket} id {SERVER_ID} backup weight 1 non-stick",
+        *filter(None, inherited),
+        f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0",
         "send-proxy-v2 proxy-v2-options unique-id",
+        *(["proto h2"] if ("proto", "h2") in pairwise(proxy.default_options) else ()),
     )
-    has_no_server = f"{{ nbsrv eq 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"
+    cookie = proxy.find("cookie")
     lines = (
-        *_options(proxy, milliseconds),
+        *_options(proxy),
         " ".join(server),
-        NO_SERVER_RULE,
-        f"http-request {WILL_WAIT_ACTION} int(1) if {has_no_server}",
-        *_timeout_rules(proxy, milliseconds),
-        # Unread data hides a closed connection from the listener. This entry lasts as long as the first pass.
-        f"http-request set-header {_ID_HEADER} %[uuid] if {_WILL_WAIT}",
-        f"http-request track-sc2 req.fhdr({_ID_HEADER}) table {WAIT_NAME} if {_WILL_WAIT}",
+        *_request_rules(proxy, listener),
         *_forwardfor_rules(proxy),
         f"http-request allow if {_SECOND_PASS}",
-        *_cookie_rules(proxy),
+        f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {_HAS_WAITED}",
+        *(f"http-response deny deny_status {n} if {{ var(txn.lb_error) -m str {n} }}" for n in _ERRORS),
+        f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",
+        *(_cookie_rules(proxy, cookie) if cookie and "insert" in cookie.words else ()),
         *_response_rules(proxy),
     )
-    listener_lines = (
-        f"bind {socket} name {name} accept-proxy",
-        f"http-request lua.gossip_wait_in_listener {milliseconds} if {{ so_name -m str -- {name} }}",
-    )
-    return Waiting(lines, listener_lines)
+    return Waiting(lines, tuple(_listener_lines(proxy, listener)))
 
 
-def _options(proxy: Proxy, milliseconds: int) -> Iterator[str]:
-    """Yield the options that a waiting request needs, unless the operator has set them."""
+def _options(proxy: Proxy) -> Iterator[str]:
+    """Yield the option that ends the wait of a client that has gone, unless the operator has set it."""
     if proxy.find("option", "abortonclose") is None:
         yield "option abortonclose"
-    # The default is the connect timeout, which is too short for all requests that are released together.
-    if proxy.find("timeout", "queue") is None:
-        connect = proxy.find("timeout", "connect")
-        default = seconds_of(connect.words[-1]) if connect else None
-        if default and default * 1000 < milliseconds:
-            yield f"timeout queue {milliseconds}"
 
 
-def _timeout_rules(proxy: Proxy, milliseconds: int) -> Iterator[str]:
-    """Yield the rule that adds the wait to the first pass's ``timeout server``, which includes the wait."""
-    timeout = proxy.find("timeout", "server")
-    if timeout is None or seconds_of(timeout.words[-1]) == 0:
-        return
-    if proxy.find("use_backend") is not None:
-        return  # in a ``listen`` section, the rule would also apply to the requests for other backends
-    yield f"http-request set-timeout server be_server_timeout,add({milliseconds}) if {_WILL_WAIT}"
+def _request_rules(proxy: Proxy, listener: _Listener) -> Iterator[str]:
+    """Yield the rules that prepare a request for the listener, if the backend has no other server."""
+    yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
+    # In a ``listen`` section, these rules would also apply to the requests for other backends.
+    if not proxy.find("use_backend"):
+        yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
+        if (timeout := proxy.find("timeout", "server")) and seconds_of(timeout.words[-1]) != 0:
+            with_wait = f"be_server_timeout,add({listener.milliseconds})"
+            yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
+    yield NO_SERVER_RULE
+    cookie = _cookie_name(proxy)
+    if proxy.find("use-server", f"%[req.cook({cookie})]"):  # a client must not name the backup server
+        is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
+        yield rf"http-request replace-header Cookie '(.*?){WAIT_NAME}.*' '\1-' if {is_named}"
+    server = f"%[req.cook({cookie}),field(1,~),bytes(0,200)]" if cookie else ""
+    yield f"http-request set-header {_ID_HEADER} %[uuid],{server} if {_WILL_WAIT}"
+    # Unread data hides a closed connection from the listener. This entry lasts as long as the first pass.
+    yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
+    if _second_pass_retries(proxy):
+        yield f"http-request disable-l7-retry if {_WILL_WAIT}"
+
+
+def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
+    name = proxy.section.name
+    is_backend = f"{{ so_name -m str -- {name} }}"
+    yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
+    yield f"{listener.limits_rule} if {is_backend}"
+    yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
+    exception = " !{ var(txn.lb_untried) -m found }" if _second_pass_retries(proxy) else ""
+    yield f"http-request disable-l7-retry if {is_backend}{exception}"
+    if proxy.find(*_TEMPLATE_RETRY_RULE):  # a managed block has its rule above the lines for waiting
+        yield f"http-request disable-l7-retry if {is_backend} !{_IDEMPOTENT}"
+    retry_on = proxy.find("retry-on")
+    if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
+        # The first pass would retry a 503, and so wait again.
+        yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({_ERROR_HEADER}) 503 }}"
+    if cookie := proxy.find("cookie"):
+        yield f"{_cookie_restoring_rule(cookie)} {is_backend} {{ var(txn.lb_sticky) -m found }}"
+
+
+def _second_pass_retries(proxy: Proxy) -> bool:
+    """Return whether the second pass knows which requests may run twice. It skips the operator's rules."""
+    rules = {line.words for line in proxy.effective_lines if "disable-l7-retry" in line.words}
+    return rules <= {_TEMPLATE_RETRY_RULE} and not proxy.find("use_backend")
 
 
 def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
@@ -222,21 +319,40 @@ def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
 
 
-def _cookie_rules(proxy: Proxy) -> Iterator[str]:
-    """Yield the rules that keep the sticky cookie of the second pass.
+def _cookie_name(proxy: Proxy) -> str:
+    return unquoted(line.words[1]) if (line := proxy.find("cookie")) else ""
 
-    The first pass replaces that cookie with an expired one, because the backup server has no cookie.
+
+def _cookie_restoring_rule(cookie: Line) -> str:
+    """Return the start of the rule that restores what the first pass has removed from the sticky cookie."""
+    name, server = unquoted(cookie.words[1]), "%[var(txn.lb_sticky)]"
+    if "prefix" in cookie.words:
+        return rf"http-request replace-header Cookie '^((.*; *)?{re.escape(name)}=)(.*)' '\1{server}~\3' if"
+    return f"http-request add-header Cookie {name}={server} if !{{ req.cook({name}) -m found }}"
+
+
+def _cookie_rules(proxy: Proxy, cookie: Line) -> Iterator[str]:
+    """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert.
+
+    Unless the first pass ignores persistence, it expires that cookie, because the backup server has none.
     """
-    line = proxy.find("cookie")
-    if line is None or "insert" not in line.words:
-        return
-    name = unquoted(line.words[1])
+    name = unquoted(cookie.words[1])
+    if not proxy.has_option("persist") and not proxy.find("force-persist"):
+        # A draining server still serves its sticky clients, and shows in ``connslots``.
+        yield f"ignore-persist if {HAS_NO_SERVER} {{ connslots 0:{LISTENER_SLOTS + 1} }}"
     last_header = "res.fhdr(set-cookie,-1)"
     is_sticky_cookie = f"{{ {last_header} -m beg -- '{name}=' }}"
     yield f"http-response set-var(txn.lb_cookie) {last_header} if {_HAS_WAITED} {is_sticky_cookie}"
     is_expired = f"'^{re.escape(name)}=; Expires=.*'"
     yield f"http-after-response replace-header Set-Cookie {is_expired} %[var(txn.lb_cookie)] if {_HAS_WAITED}"
     yield f"http-after-response del-header Set-Cookie if {_HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"
+    if "preserve" not in cookie.words:
+        # HAProxy inserts its headers after the operator's response rules, which must not change them.
+        has_cookie, add = "{ var(txn.lb_cookie) -m found }", "http-after-response add-header"
+        yield f"http-response lua.gossip_remove_last_cookie if {has_cookie}"
+        yield f"{add} Set-Cookie %[var(txn.lb_cookie)] if {has_cookie} !{is_sticky_cookie}"
+        if "nocache" in cookie.words:
+            yield f"{add} Cache-Control private if {has_cookie} {_IS_CACHEABLE}"
 
 
 def _response_rules(proxy: Proxy) -> Iterator[str]:
@@ -244,7 +360,8 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
     for keyword in RESPONSE_RULES:
         if proxy.find(keyword) is not None:
             needs_server = _rule_that_reads(proxy, keyword, _SERVER_STATE) is not None
-            yield f"{keyword} allow if {_HAS_WAITED if needs_server else _SECOND_PASS}"
+            is_forwarded = f"{_HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
+            yield f"{keyword} allow if {is_forwarded if needs_server else _SECOND_PASS}"
 
 
 def _rule_that_reads(proxy: Proxy, keyword: str, values: re.Pattern[str]) -> Line | None:

@@ -1,17 +1,21 @@
 """With `wait_for_server`, a request that no server has received waits, and then acts like any other."""
 
 import json
+import re
 import subprocess
 import time
+from concurrent.futures import wait
 from contextlib import closing
+from hashlib import sha256
 from http.client import HTTPConnection
 
 import pytest
 import trio
 
 from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
 from lb.policy.view import ServerName
-from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, USER_CONFIG, WaitingSite
+from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
 from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.haproxy
@@ -25,6 +29,7 @@ RULES = (
     "cookie SRV insert indirect nocache dynamic",
     "dynamic-cookie-key key",
 )
+HANGING = b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = (
     b"GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
     b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
@@ -49,8 +54,9 @@ def user_managed(tmp_path_factory):
         yield site
 
 
-def test_request_waits_after_its_connection_attempts_have_failed(any_site):
-    any_site.start(servers="abc")
+@pytest.mark.parametrize("lines", [(), RULES[-2:]], ids=["plain", "sticky"])
+def test_request_waits_after_its_connection_attempts_have_failed(any_site, lines):
+    any_site.start(*lines, servers="abc")
     any_site.crash(is_noticed=False)
     reply = any_site.send("POST", body=b"order")
     any_site.expect_waiting(2)
@@ -111,6 +117,33 @@ def test_request_to_an_old_worker_with_a_server_does_not_wait(generated, lines):
         assert client.getresponse().status == 200
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("script", [STORED / "marked-5813b07" / COPY_NAME, SCRIPT], ids=["old", "new"])
+def test_request_that_waits_with_the_lines_of_0_6_0_reaches_the_next_worker(user_managed, script):
+    user_managed.start(servers=())
+    files = user_managed.files
+    config = (STORED / "marked-5813b07/haproxy.cfg").read_text()
+    local = {
+        f"/srv/lb/{COPY_NAME}": script,
+        "/run/haproxy/admin.sock": files.sockets.admin,
+        "10.0.0.100:80": "{}:{}".format(*user_managed.address),
+        r"abns@\S+": re.search(r"abns@\S+", files.config.read_text())[0],
+        r".*(server web-|server-state).*\n": "",
+    }
+    for then, now in local.items():
+        config = re.sub(then, str(now), config)
+    files.config.write_text(config)
+    user_managed.reload_file()
+    eventually(lambda: "Proxy web stopped" in user_managed.log.read_text())
+    reply = user_managed.send("POST", body=b"order")
+    user_managed.expect_waiting(1)
+    user_managed.reload()
+    user_managed.expect_waiting(2)
+    user_managed.reload(["a"])
+    assert (reply.result().status, dict(reply.result().headers)["x-operator"]) == (200, "yes")
+    assert user_managed.applications["a"].paths == ["/"]
+
+
 def test_large_upload_waits(generated):
     generated.start()
     body = bytes(range(250)) * 120_000
@@ -119,7 +152,10 @@ def test_large_upload_waits(generated):
         return generated.send("POST", body=body)
 
     direct = send().result()
-    assert generated.after_waiting(send) == direct
+    waited = generated.after_waiting(send)
+    assert waited.status == 200
+    assert json.loads(waited.body)["body"] == sha256(body).hexdigest()
+    assert waited == direct
 
 
 @pytest.mark.needs("curl")
@@ -222,7 +258,7 @@ def test_first_server_to_return_does_not_get_all_requests_at_once(generated):
     generated.start()
     generated.crash()
     for _ in range(100):
-        generated.connect().sendall(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
+        generated.connect().sendall(HANGING)
     generated.expect_waiting(100)
     generated.ask("disable health web/a")
     generated.applications["a"].start()
@@ -232,19 +268,126 @@ def test_first_server_to_return_does_not_get_all_requests_at_once(generated):
     assert time.monotonic() - began > 2  # 0.1 s without turns; a slow machine can only lengthen this time
 
 
-def test_requests_wait_in_the_queue_of_a_busy_server(generated):
-    generated.start("default-server maxconn 1", timeout_connect="200ms")
-    blocking = generated.connect()
-    blocking.sendall(b"GET /hang HTTP/1.1\r\nHost: a\r\n\r\n")
+def test_queued_request_waits_if_its_server_crashes(generated):
+    generated.start("default-server maxconn 1", "timeout queue 5m")
+    generated.connect().sendall(HANGING)
     eventually(lambda: generated.applications["a"].paths)
     reply = generated.send()
     eventually(lambda: generated.row("BACKEND")["qcur"] == "1")
-    time.sleep(0.5)
-    assert generated.row("BACKEND")["qcur"] == "1"
     generated.crash()
     generated.ask("shutdown sessions server web/a")
     generated.applications["a"].start()
     assert reply.result().status == 200
+
+
+def test_requests_are_not_released_into_a_queue(generated):
+    generated.start("default-server maxconn 1", "timeout queue 5m", global_lines=("nbthread 1",))
+    generated.crash()
+    for _ in range(6):
+        generated.connect().sendall(HANGING)
+    generated.expect_waiting(6)
+    generated.applications["a"].start()
+    eventually(lambda: generated.row("BACKEND")["qcur"] != "0")
+    time.sleep(0.3)  # three polls; a slow machine can only release fewer requests
+    assert generated.row("BACKEND")["qmax"] == "1"
+
+
+@pytest.mark.system
+def test_wait_expires_across_reloads(generated):
+    generated.start(wait="2s")
+    generated.crash()
+    began = time.monotonic()
+    reply = generated.send()
+    # If each reload restarted the wait, only the limit of passes would end it, after 30 reloads.
+    for _ in range(20):
+        if wait([reply], timeout=0.5).done:
+            break
+        generated.reload()
+    assert reply.result(timeout=0).status == 503
+    assert time.monotonic() - began > 1.9
+
+
+def test_expired_wait_is_not_retried(generated):
+    generated.start("retry-on conn-failure 503", wait="200ms")
+    generated.crash(is_noticed=False)
+    assert generated.send().result().status == 503
+    assert generated.row(WAIT_NAME)["wretr"] == "0"
+    assert int(generated.row("FRONTEND", WAIT_NAME)["stot"]) <= 2
+
+
+@pytest.mark.parametrize("headers", [{}, {"X-Gossip-Wait": "key,x; admin=1"}], ids=["plain", "forged"])
+def test_request_that_has_tried_a_server_gets_no_new_retries_or_cookies(generated, headers):
+    generated.start(*RULES[-2:], health_check_interval="1m")
+    generated.crash(is_noticed=False)
+    reply = generated.send(path="/close", headers=headers)
+    generated.expect_waiting(2)
+    generated.ask("disable health web/a")
+    generated.applications["a"].start()
+    generated.ask("set server web/a health up")
+    assert reply.result().status == 502
+    (request,) = generated.applications["a"].requests
+    assert dict(request["headers"]).keys().isdisjoint(("cookie", "x-gossip-wait"))
+
+
+def sticky_client(site):
+    """Return a function that sends a request with the cookie of a first response."""
+    cookie = next(value for _, value in site.send().result().headers if value.startswith("SRV="))
+    return lambda: site.send(headers={"Cookie": cookie.split(";")[0]})
+
+
+def test_sticky_client_keeps_its_server_through_a_reload(generated):
+    generated.start(servers="b", sticky_cookie="SRV")
+    send = sticky_client(generated)
+    direct = send().result()
+    generated.ask("set server web/b state maint")
+    reply = send()
+    generated.expect_waiting(1)
+    generated.reload("ab")
+    waited = reply.result()
+    waited.headers.remove(("connection", "close"))  # as after each response of an old worker
+    assert waited == direct
+
+
+def test_sticky_client_reaches_the_last_server_while_it_drains(generated):
+    generated.start(sticky_cookie="SRV")
+    send = sticky_client(generated)
+    generated.ask("set server web/a state drain")
+    assert send().result().status == 200
+
+
+def test_sticky_client_gives_its_own_server_time_to_return(generated):
+    generated.start(sticky_cookie="SRV")
+    send = sticky_client(generated)
+    generated.ask("set server web/a state maint")
+    began = time.monotonic()
+    reply = send()
+    eventually(lambda: generated.row("FRONTEND", WAIT_NAME)["req_tot"] == "1")
+    generated.ask("set server web/a state ready")
+    assert reply.result().status == 200
+    assert time.monotonic() - began > 0.5
+
+
+def test_request_is_rejected_if_the_listener_could_not_accept_it(generated):
+    generated.start(global_lines=("maxconn 8",), timeout_http_request="5m", timeout_client="5m")
+    generated.crash()
+    for _ in range(7):
+        generated.connect()
+    eventually(lambda: generated.row("FRONTEND", "http")["scur"] == "7")
+    assert generated.send().result().status == 503
+
+
+@pytest.mark.parametrize("lines", [(), ("option allbackups",)], ids=["in the listener", "in the backend"])
+@pytest.mark.parametrize("section", ["frontend", "listen"])
+def test_half_of_the_connections_of_a_frontend_may_wait(user_managed, section, lines):
+    config = USER_CONFIG.replace("frontend site", f"    maxconn 10\n{section} site")
+    user_managed.start(*lines, user_config=config)
+    user_managed.crash()
+    for _ in range(3):
+        user_managed.connect()  # idle connections do not count
+    replies = [user_managed.send() for _ in range(7)]
+    eventually(lambda: sum(reply.done() for reply in replies) >= 2)
+    user_managed.applications["a"].start()
+    assert sorted(reply.result().status for reply in replies) == [200] * 5 + [503] * 2
 
 
 def test_other_requests_of_a_listen_section_do_not_wait(user_managed):

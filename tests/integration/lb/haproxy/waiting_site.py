@@ -14,6 +14,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import NamedTuple
 
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.events import DataReceived, RequestReceived, StreamEnded
 from msgspec.structs import replace
 
 from lb.haproxy.api.blocking_socket import send_command
@@ -27,7 +30,8 @@ from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import TIMEOUT, eventually
 
 CLIENT = f"{HOST}7"
-OLD_TEMPLATE = Path(__file__).parents[3] / "compat/files/template-a4489ae.j2"
+STORED = Path(__file__).parents[3] / "compat/files"
+OLD_TEMPLATE = STORED / "template-a4489ae.j2"
 KINDS = ("generated", "template of 0.5.0", "user-managed")
 USER_CONFIG = """global
     zero-warning
@@ -54,9 +58,37 @@ class Reply(NamedTuple):
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
+    def handle(self):
+        with suppress(ConnectionError):
+            if self.rfile.peek(3).startswith(b"PRI"):
+                self._serve_grpc()
+            else:
+                super().handle()
+
+    def _record(self, path, headers, body):
+        """Note the request, and return the body of its response."""
+        seen = {"path": path, "headers": sorted(headers), "body": sha256(body).hexdigest()}
+        self.server.application.requests.append(seen)
+        return json.dumps({**seen, "port": self.server.server_port}).encode()
+
+    def _serve_grpc(self):
+        connection = H2Connection(H2Configuration(client_side=False, header_encoding="ascii"))
+        connection.initiate_connection()
+        while data := self.rfile.read1():
+            for event in connection.receive_data(data):
+                if isinstance(event, RequestReceived):
+                    headers, body = event.headers, b""
+                elif isinstance(event, DataReceived):
+                    body += event.data
+                elif isinstance(event, StreamEnded):
+                    connection.send_headers(event.stream_id, [(":status", "200")])
+                    connection.send_data(event.stream_id, self._record(dict(headers)[":path"], headers, body))
+                    connection.send_headers(event.stream_id, [("grpc-status", "0")], end_stream=True)
+            self.wfile.write(connection.data_to_send())
+
     def respond(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.paths.append(self.path)
+        text = self._record(self.path, self.headers.items(), body)
         self.close_connection = True
         if self.headers.get("Upgrade"):
             self.wfile.write(b"HTTP/1.1 101 Switching\r\nConnection: upgrade\r\nUpgrade: websocket\r\n")
@@ -65,14 +97,12 @@ class _Handler(BaseHTTPRequestHandler):
         elif self.path.endswith("/hang"):
             self.rfile.read()
         elif not self.path.endswith("/close"):
-            seen = {
-                "path": self.path,
-                "headers": sorted(self.headers.items()),
-                "body": sha256(body).hexdigest(),
-            }
-            text = json.dumps(seen).encode()
-            head = f"HTTP/1.1 200 OK\r\nSet-Cookie: app=1\r\nConnection: close\r\nContent-Length: {len(text)}"
-            self.wfile.write(f"{head}\r\n\r\n".encode() + text)
+            head = (
+                f"HTTP/1.1 {self.headers.get('Reply-Status', 200)} OK",
+                self.headers.get("Reply-Header", "Set-Cookie: app=1"),
+                *("Content-Type: application/json", "Connection: close", f"Content-Length: {len(text)}"),
+            )
+            self.wfile.write("\r\n".join((*head, "", "")).encode() + text)
 
     do_GET = do_POST = respond  # noqa: N815 - the base class chooses the names
 
@@ -81,16 +111,20 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 class Application:
-    """A web server that can stop and start again. `paths` has the path of each request that it has run."""
+    """A web server that can stop and start again. `requests` describes each request that it has run."""
 
     def __init__(self):
         self.port = free_port()
-        self.paths = []
+        self.requests = []
         self._server = None
+
+    @property
+    def paths(self):
+        return [request["path"] for request in self.requests]
 
     def start(self):
         self._server = ThreadingHTTPServer((HOST, self.port), _Handler, bind_and_activate=False)
-        self._server.paths, self._server.request_queue_size = self.paths, 512
+        self._server.application, self._server.request_queue_size = self, 512
         self._server.server_bind()
         self._server.server_activate()
         threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
@@ -124,7 +158,8 @@ class WaitingSite(ExitStack):
             text += "".join(f"    {line}\n" for line in lines)
             self.files.renderer = ManagedBlockRenderer(text.encode(), ["web"], config)
         else:
-            config = replace(config, backend={"web": BackendSettings(lines=lines)})
+            web = replace(config.backend.get("web", BackendSettings()), lines=lines)
+            config = replace(config, backend={**config.backend, "web": web})
             template = None if self.kind == "generated" else OLD_TEMPLATE.read_text()
             self.files.renderer = Renderer(config, template)
         (self.files.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
@@ -155,6 +190,9 @@ class WaitingSite(ExitStack):
     def reload(self, servers=()):
         """Reload HAProxy with other `servers`."""
         self._write(servers)
+        self.reload_file()
+
+    def reload_file(self):
         before = self._worker()
         master = Path(f"/proc/{self.haproxy.pid}/cmdline")
         eventually(lambda: master.read_bytes() and self._catches_reload())

@@ -1,14 +1,19 @@
 """The lines of `wait_for_server`, in a generated file and in the operator's own file."""
 
+import re
+
 import pytest
+from jinja2 import Template
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.wait_for_server import loads_script, waits_for_server
+from lb.haproxy.config.wait_for_server import loads_script, state_fetches, waits_for_server
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.lint import waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
+from lb.haproxy.sync.restore import listed_registrations
+from lb.policy.plan import Backend, Plan, PlanConfig
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 WAITING = RenderConfig(wait_for_server="30s")
@@ -22,6 +27,10 @@ def own_file(config: RenderConfig) -> bytes:
     return ManagedBlockRenderer(ORDINARY.encode(), ("nodes",), config).render(plan("a"))
 
 
+def empty_plan(*names: str) -> Plan:
+    return Plan(tuple(Backend(name, ()) for name in names))
+
+
 def waits(content: bytes) -> bool:
     return any(map(waits_for_server, parse_config(content).proxies.values()))
 
@@ -29,7 +38,7 @@ def waits(content: bytes) -> bool:
 def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> ManagedBlockRenderer:
     text = (
         f"defaults all\n  mode http\n  timeout connect 5s\n  timeout server 1m\n  {defaults}\n"
-        f"frontend site\n  bind :80\n  {frontend}\nbackend nodes\n  {backend}\n"
+        f"frontend site\n  bind :80\n  {frontend}\n  default_backend nodes\nbackend nodes\n  {backend}\n"
     )
     return ManagedBlockRenderer(text.encode(), ("nodes",), WAITING)
 
@@ -48,6 +57,13 @@ def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> Man
         {"backend": "http-request set-timeout server 5m"},
         {"backend": "use-server a if { var(txn.shard) -m str a }"},
         {"backend": "http-response set-header A %s/%[var(txn.a)]"},
+        {"backend": "tcp-request content track-sc0 src"},
+        {"backend": "use-server %[req.hdr(server)] if TRUE"},
+        {"frontend": "http-response set-header A %s"},
+        {
+            "backend": "http-request track-sc2 src",
+            "frontend": "http-request track-sc0 src\n http-request track-sc1 dst",
+        },
     ],
     ids=str,
 )
@@ -81,9 +97,12 @@ def test_other_lines_leave_the_listener_in_place(lines):
 @pytest.mark.parametrize(
     ("line", "added"),
     [
-        ("timeout queue 1s", "timeout queue 30000"),
-        ("timeout connect 1m", "timeout queue"),
-        ("no option abortonclose", "abortonclose\n    timeout"),
+        ("no option abortonclose", "abortonclose\n    server"),
+        *((f"default-server {option} 9", "mark-down") for option in ("inter", "downinter", "fall", "rise")),
+        ("http-request disable-l7-retry", "lb_untried"),
+        ("use_backend other", "lb_untried"),
+        ("use_backend other", "reject_if_full"),
+        ("http-request track-sc2 src", "track-sc2 req."),
         ("default-server on-error fail-check", "mark-down"),
         ("default-server on-marked-down shutdown-sessions", "mark-down"),
         ("timeout server 0", "set-timeout"),
@@ -104,6 +123,10 @@ def test_choice_of_the_operator_is_not_overridden(line, added):
             "remove_last_header A if { fe_name -m str lb:wait } !{ src ::1 }",
         ),
         ("cookie a.b insert", r"replace-header Set-Cookie '^a\.b=; Expires=.*'"),
+        ("cookie A insert nocache", "add-header Cache-Control private"),
+        ("cookie A insert preserve", "add-header Cookie A="),
+        ("cookie A prefix", "replace-header Cookie"),
+        ("retry-on 503", "set-status 599"),
         ("http-response set-header A b", "http-response allow if { fe_name -m str lb:wait }"),
         ("http-response set-header A %s", "http-response allow if { srv_name -m str lb:wait }"),
     ],
@@ -115,6 +138,79 @@ def test_line_that_would_act_twice_gets_a_rule(line, rule):
 
 def test_defaults_keep_the_operators_choice_of_abortonclose():
     assert b"\n  option abortonclose" not in with_lines(defaults="no option abortonclose").render(plan("a"))
+
+
+@pytest.mark.parametrize("line", ["option persist", "force-persist if TRUE"])
+def test_persistence_that_the_operator_forces_is_not_ignored(line):
+    assert b"ignore-persist" in with_lines("cookie A insert").render(plan("a"))
+    assert b"ignore-persist" not in with_lines(f"cookie A insert\n  {line}").render(plan("a"))
+
+
+@pytest.mark.parametrize("lines", ["cookie A insert", "option allbackups"])
+def test_own_rules_are_not_taken_for_a_fallback_of_the_operator(lines):
+    assert not list(state_fetches(parse_config(with_lines(lines).render(plan("a"))).sections))
+
+
+def test_check_timing_of_the_operator_is_named():
+    (note,) = waiting_notes(with_lines("default-server inter 10s"), plan("a"))
+    assert "requests fail until crashed servers are DOWN" in note
+
+
+@pytest.mark.parametrize(
+    ("section", "aborts"),
+    [
+        ("backend other", False),
+        ("listen other", False),
+        ("backend other\n  option abortonclose", True),
+        ("listen other\n  default_backend nodes", True),
+    ],
+)
+def test_section_that_does_not_wait_does_not_inherit_abortonclose(section, aborts):
+    proxies = parse_config(with_lines(f"\n{section}").render(plan("a"))).proxies
+    assert proxies["nodes"].has_option("abortonclose")
+    assert proxies["other"].has_option("abortonclose") == aborts
+
+
+def test_generated_backend_that_does_not_wait_does_not_inherit_abortonclose():
+    config = RenderConfig(backend={"web": BackendSettings(wait_for_server="30s")})
+    proxies = parse_config(Renderer(config).render(empty_plan("api", "web"))).proxies
+    assert [name for name in ("api", "web") if proxies[name].has_option("abortonclose")] == ["web"]
+
+
+def test_only_managed_backend_keeps_its_servers_when_it_is_renamed():
+    content = with_lines("\nbackend other").render(plan("a"))
+    assert [each.backend for each in listed_registrations(content, PlanConfig(backends=("new",)))] == ["new"]
+
+
+@pytest.mark.parametrize("count", [1, 2, 9])
+def test_queues_of_the_listener_cannot_hold_all_connections(count):
+    renderer = Renderer(RenderConfig(wait_for_server="30s", global_lines=("maxconn 100",)))
+    content = renderer.render(empty_plan(*"abcdefgh"[: count - 1], "web"))
+    assert 25 <= sum(map(int, re.findall(rb"backlog (\d+)", content))) <= 75
+
+
+def test_sticky_cookie_cannot_name_the_backup_server():
+    assert b"if { req.cook(A) -m str lb:wait }" in generated(
+        RenderConfig(wait_for_server="30s", sticky_cookie="A")
+    )
+
+
+def test_change_of_servers_renders_the_template_once(monkeypatch):
+    changed = plan("a", "b", backend="web")
+    expected = Renderer(WAITING).render(changed)
+    renderer = Renderer(WAITING)
+    renderer.render(plan("a", backend="web"))
+    calls, render = [], Template.render
+
+    def counted(template, **variables):
+        calls.append(template)
+        return render(template, **variables)
+
+    monkeypatch.setattr(Template, "render", counted)
+    assert renderer.render(changed) == expected
+    assert not renderer.inspect(expected, changed)
+    assert len(calls) == 1
+    assert renderer.waiting_in(empty_plan("api", "web")).keys() == {"api", "web"}
 
 
 def test_client_timeout_is_extended_only_if_it_would_end_a_wait():
