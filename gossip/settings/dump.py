@@ -12,6 +12,9 @@ from gossip.settings.merge import C, Merged
 from gossip.settings.setting import Implied, settings_of
 from gossip.text.toml_writer import inline_text
 
+HIDDEN = "(secret)"
+"""Replaces a secret inside a table. Leaving the key out would make a copy of the output unprotected."""
+
 
 def explain(merged: Merged[C], derived: Container[str] = ()) -> Iterator[str]:
     """Yield a line for each setting.
@@ -39,10 +42,12 @@ def _to_builtins(value: object) -> object:
         fields = {name: getattr(value, name) for name in value.__struct_fields__}
         written = fields.pop("written_keys", ())  # keys that the user set, possibly to their defaults
         return {
-            name: _to_builtins(field)
+            name: HIDDEN if settings_of(type(value))[name].setting.is_secret else _to_builtins(field)
             for name, field in fields.items()
             if name in written or field != getattr(defaults, name)
         }
+    if isinstance(value, dict):
+        return {key: _to_builtins(entry) for key, entry in value.items()}
     if isinstance(value, str):
         return str(value)  # msgspec does not accept a subclass
     return to_builtins(value, enc_hook=_encode_seconds)

@@ -11,8 +11,8 @@ import os
 HIDDEN_PREFIX = "_GOSSIP_HIDDEN_"
 LAUNCHER_VARIABLE = "_GOSSIP_LAUNCHER"
 """The path of the launcher, if the launcher started this process."""
-UNSHARED_SECRETS = ("GOSSIP_LB_ACME_EAB_KEY",)
-"""Variables that a daemon's children do not get. A child might print them, as HAProxy's ``show env`` does."""
+UNSHARED_SECRETS = ("_ACME_EAB_KEY", "_BASIC_AUTH")
+"""The endings of gossip-lb's variables that children do not get. HAProxy's ``show env`` would print them."""
 
 
 def original_environment() -> dict[str, str]:
@@ -37,7 +37,8 @@ def current_environment() -> dict[str, str]:
 
 def without_secrets(variables: dict[str, str]) -> dict[str, str]:
     """Return `variables` without `UNSHARED_SECRETS`."""
-    return {name: value for name, value in variables.items() if name not in UNSHARED_SECRETS}
+    hidden = {name for name in variables if name.startswith("GOSSIP_LB_") and name.endswith(UNSHARED_SECRETS)}
+    return {name: value for name, value in variables.items() if name not in hidden}
 
 
 def _restored(variables: dict[str, str]) -> dict[str, str]:

@@ -19,7 +19,8 @@ from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTi
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOnDisk, read_from_disk
-from lb.haproxy.render.https import is_https_line
+from lb.haproxy.process.failed_requests import HOST_CAPTURE
+from lb.haproxy.render.https import UNLESS_PROTO_IS_SENT, is_https_line
 from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
 from lb.haproxy.render.waiting import NEEDS_RESPONSE
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
@@ -39,6 +40,7 @@ log = logging.getLogger("lb")
 MAX_LOST = 20
 """Maximum number of removed frontend lines that the warning lists."""
 
+_OWN_LINES = (VARIABLE_PREFIX, NEEDS_RESPONSE, HOST_CAPTURE, UNLESS_PROTO_IS_SENT)
 _ROUTE_SAMPLE = re.compile(r"\{ \S+(?= -m (?:str|end|beg) )")
 """The start of a route's condition, up to the end of its sample expression."""
 
@@ -168,7 +170,7 @@ def _frontend_lines(content: bytes) -> Iterator[tuple[str, str]]:
                 yield text, text
             elif text.startswith("use_backend ") and _ROUTE_SAMPLE.search(text):
                 yield _route_rule_key(text), described
-            elif VARIABLE_PREFIX not in text and not text.startswith(".") and NEEDS_RESPONSE not in text:
+            elif not text.startswith(".") and not any(part in text for part in _OWN_LINES):
                 yield described, described
 
 

@@ -25,7 +25,7 @@ from lb.haproxy.render.backend_settings import BackendSettings, max_unavailable_
 from lb.haproxy.render.binds import has_tls
 from lb.haproxy.render.https import HttpsSettings, canonical_network
 from lb.haproxy.render.render_config import Frontend, RenderConfig, with_routes
-from lb.haproxy.render.routes import hosts_by_backend, parse_route_table, parse_routes
+from lb.haproxy.render.routes import backends_of, hosts_by_backend, parse_route_table, parse_routes
 from lb.haproxy.render.table_key import Key, keys_of
 from lb.haproxy.render.tables import parse_backend_tables, parse_haproxy_table, parse_https_table
 from lb.haproxy.sync.applier import ApplierSettings
@@ -336,8 +336,8 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
     routes: Annotated[
         dict[str, str],
         Setting(
-            "Send requests for a host or path to a backend (* matches all others). `backends` defaults "
-            "to the routes' backends.",
+            "Send requests for a host or path to a backend, or redirect them to a URL (* matches all "
+            "others). `backends` defaults to the routes' backends.",
             "--route",
             "HOST[/PATH]=BACKEND",
             is_live=True,
@@ -486,7 +486,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
         if self.https_listen:
             secure |= {frontend.backend for frontend in render.frontends[:1]}
         if secure and self.routes:  # routes apply to all frontends
-            secure = set(self.routes.values())
+            secure = set(backends_of(self.routes))
         for name in (*hosts, *sorted(secure)):
             table = tables.get(name, BackendSettings())
             if table.health_check_host is None:

@@ -34,14 +34,13 @@ from gossip.settings.source import (
 from lb.haproxy.process.validate import FILE_PLACEHOLDER
 from lb.haproxy.render.render_config import (
     MAX_SOCKET_PATH,
+    RENDER_ONLY,
     STRICT_KEYWORD,
     STRICT_REASON,
     Frontend,
-    RenderConfig,
     check_backends,
 )
 from lb.haproxy.render.routes import ALL, backends_of
-from lb.haproxy.render.table_key import keys_of
 from lb.settings.config import LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX, TABLE, find_settings_file, read_settings_file
 from lb.settings.stop_timeout import IMAGE_STOP_TIMEOUT
@@ -55,7 +54,6 @@ from lb.settings.table_variables import (
 UNIT_MASTER_SOCKET = f"{UNIT_PREFIX}MASTER_SOCKET"
 """The variable in which the systemd unit passes a default for `master_socket`, which a file can override."""
 DEFAULT_TAGS = {"role": "lb", TAG: VERSION}
-RENDER_ONLY = tuple(name for name, key in keys_of(RenderConfig).items() if not key.help)
 _OBSOLETE = {
     "arrive_calm": "arrive_quiet sets the time between server changes",
     "join_wait": "after a restart, a server stays until HAProxy reports it DOWN",
@@ -212,7 +210,10 @@ def _unused_settings(config: LbConfig, given: Container[str]) -> Iterator[tuple[
         if getattr(config, key) != getattr(defaults, key)
     )
     if config.trusted_proxies and not config.https_listen:
-        yield "trusted_proxies", " without [lb.https]: the forwarded headers of every peer are kept"
+        yield (
+            "trusted_proxies",
+            " without [lb.https], except on txn.client_ip: all forwarded headers are kept",
+        )
     if not config.acme_email:
         acme_keys = (key for key in settings_of(LbConfig) if key.startswith("acme_"))
         yield from ((key, " without acme_email") for key in acme_keys if key in given)
@@ -264,6 +265,9 @@ def _read_sources(
     file = with_table_variables(file, environment, keys)
     unknown = foreign_variables(LbConfig, usable, ENVIRONMENT_PREFIX, extra=in_tables)
     warnings = [*starmap(_unknown_variable_warning, unknown.items()), *ignored.values()]
+    for name, warning in zip((*unknown, *ignored), warnings, strict=True):
+        if "BASIC_AUTH" in f"{name} {unknown.get(name)}".upper() and environ.get(name) != "":
+            raise ConfigError(f"{warning} (a password needs {ENVIRONMENT_PREFIX}BACKEND_NAME_BASIC_AUTH)")
     return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], warnings
 
 

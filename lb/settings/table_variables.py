@@ -22,7 +22,7 @@ from gossip.settings.setting import Declared, settings_of
 from gossip.settings.source import Source
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import HttpsSettings
-from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.render_config import RENDER_ONLY, RenderConfig
 from lb.haproxy.render.table_key import keys_of
 from lb.settings.config import LbConfig
 from lb.settings.locations import ENVIRONMENT_PREFIX
@@ -45,7 +45,7 @@ class TableKey(NamedTuple):
 
 def table_keys(backends: Iterable[str]) -> list[TableKey]:
     """Return the keys of all tables, for a site with `backends`. A key that ``[lb]`` also has is left out."""
-    taken = settings_of(LbConfig)
+    taken = {*settings_of(LbConfig), *RENDER_ONLY}
     keys = [key for key in _keys_of(RenderConfig, ("haproxy",), "") if key.item.name not in taken]
     keys += _keys_of(HttpsSettings, ("https",), "https_")
     for name in backends:
@@ -59,9 +59,8 @@ def _as_variable(text: str) -> str:
 
 def _keys_of(kind: type[Struct], table: tuple[str, ...], prefix: str) -> Iterator[TableKey]:
     for name, key in keys_of(kind).items():
-        if key.help:
-            item = Declared(prefix + name, _value_types(kind)[name], None, key)
-            yield TableKey((*table, name), item, key.is_file_only)
+        item = Declared(prefix + name, _value_types(kind)[name], None, key)
+        yield TableKey((*table, name), item, key.is_file_only)
 
 
 @cache

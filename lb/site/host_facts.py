@@ -14,6 +14,7 @@ from functools import cache, partial
 
 import msgspec
 
+from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.errors import ConfigError
 from gossip.text.host_port import host_port
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
@@ -76,6 +77,7 @@ def make_renderer(
     host = HostFacts(
         _find_ipv6_ports(config, template, previous, files, warnings),
         _read_pages(render, previous, warnings),
+        reads_log=config.start_haproxy or IS_IN_IMAGE,
     )
     renderer = Renderer(render, template, host)
     warnings += (

@@ -18,11 +18,12 @@ from lb.haproxy.files.config_file import ValidationTimeoutError
 from lb.haproxy.render import lint
 from lb.haproxy.render.https import Https
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.render_config import RENDER_ONLY
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
+from lb.haproxy.render.table_key import changed_keys_of
 from lb.haproxy.render.template_check import check_template
 from lb.policy.plan import Plan, PlanConfig
 from lb.settings.config import LbConfig
-from lb.settings.loader import RENDER_ONLY
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 
 
@@ -130,8 +131,10 @@ class Site(Struct, frozen=True):
             elif is_shown:
                 yield f"# haproxy.{key} = {inline_text(value)}"
         for name in config.backends:
-            for key, value in to_builtins(render.settings_of(name)).items():
-                yield f"# backend.{name}.{key} = {inline_text(value)}"
+            table = render.settings_of(name)
+            for key, declared in changed_keys_of(table).items():
+                shown = "is set" if declared.is_secret else f"= {inline_text(getattr(table, key))}"
+                yield f"# backend.{name}.{key} {shown}"
         for key, value in to_builtins(config.effective_https or {}).items():
             if value is not None:
                 yield f"# https.{key} = {inline_text(value)}"

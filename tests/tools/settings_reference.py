@@ -1,7 +1,11 @@
 """Generate docs/reference/settings.md from the setting declarations. With --check, only compare."""
 
+import ast
+import inspect
 import sys
 from collections.abc import Iterator
+from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 from msgspec import Struct
@@ -179,7 +183,24 @@ def _table_below_lb(name: str, defaults: Struct) -> str:
 
 def _table_row(defaults: Struct, key: str, variable: str) -> tuple[str, str, str]:
     about = settings_of(type(defaults))[key].setting
-    return _names(key, variable), about.default or _default(getattr(defaults, key)), about.help
+    note = "" if about.words is Words.COMMAS else f" In the variable, entries are {about.words.value}."
+    meaning, _, default = _docstrings(type(defaults))[key].partition(" Default: ")
+    return (
+        _names(key, variable),
+        default.removesuffix(".") or _default(getattr(defaults, key)),
+        meaning + note,
+    )
+
+
+@cache
+def _docstrings(kind: type[Struct]) -> dict[str, str]:
+    """Return the docstring below each field of `kind`, as one line."""
+    found = {}
+    for pair in pairwise(ast.parse(inspect.getsource(kind)).body[0].body):
+        match pair:
+            case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(value=ast.Constant(value=text)):
+                found[name] = " ".join(text.split())
+    return found
 
 
 def _default(value: object) -> str:

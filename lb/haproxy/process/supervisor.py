@@ -25,12 +25,14 @@ from pathlib import Path
 
 import trio
 
+from gossip.serving.log.rate_limit import PERIOD
 from gossip.settings.duration import Seconds
 from gossip.system.backoff import Backoff
 from lb.haproxy.api.command_socket import HAProxyError, NotListeningError, UnreachableError
 from lb.haproxy.api.master import Master
 from lb.haproxy.process import master_process
 from lb.haproxy.process.discovery import ProcessRecord, RunningMaster, identify
+from lb.haproxy.process.failed_requests import FailedRequests
 from lb.haproxy.process.log_levels import LogLevels
 from lb.haproxy.process.master_process import Process
 from lb.state_files.directory import SwapError
@@ -88,6 +90,7 @@ class Supervisor:
         self.last_alert = ""
         self._alerting = False
         self._log_levels = LogLevels()
+        self._failed_requests = FailedRequests()
         self.is_adopted = False
         self.starts = 0
 
@@ -241,6 +244,7 @@ class Supervisor:
         """Relay the master's log until the master exits, and return its exit status."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._relay_log, watched)
+            nursery.start_soon(self._end_log_periods)
             status = await watched.wait()
             watched.kill_process_group()
             nursery.cancel_scope.cancel()
@@ -273,6 +277,7 @@ class Supervisor:
                 return
 
     def _release(self, ended: Process) -> None:
+        self._failed_requests.end_period()
         ended.close()
         self._process = None
 
@@ -280,7 +285,14 @@ class Supervisor:
         async for line in source.lines():
             self._log_line(line, source.pid)
 
+    async def _end_log_periods(self) -> None:
+        while True:
+            await trio.sleep(PERIOD)
+            self._failed_requests.end_period()
+
     def _log_line(self, line: str, master: int) -> None:
+        if self._failed_requests.handle(line):
+            return
         is_alert = line.startswith("[ALERT]")
         haproxy_log.log(self._log_levels.level_of(line), "%s", line)
         # The master's alerts explain why a start or reload failed. From HAProxy 3.1 on, a new worker parses

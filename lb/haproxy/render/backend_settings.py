@@ -8,21 +8,12 @@ from msgspec import Struct
 
 from gossip.drain.turns import parse_max_unavailable
 from gossip.errors import ConfigError
+from gossip.settings.setting import Words
+from lb.haproxy.render import values
+from lb.haproxy.render.basic_auth import auth_rules
 from lb.haproxy.render.table_key import Key, changed_keys_of, check_values
-from lb.haproxy.render.values import (
-    check_balance,
-    check_binds,
-    check_duration,
-    check_health_check,
-    check_interval,
-    check_lines,
-    check_optional_name,
-    check_page_path,
-    wait_seconds,
-)
 
-_IN_LB, _IN_HAPROXY = "as in `[lb]`", "as in `[lb.haproxy]`"
-_timeout = partial(Key, default=_IN_HAPROXY, check=check_duration, printed_by="backend.timeouts")
+_timeout = partial(Key, check=values.check_duration, printed_by="backend.timeouts")
 _http_rule = partial(Key, needs_http=True, printed_by="backend.rules")
 _HOST_HEADER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}(:[0-9]{1,5})?")
 
@@ -34,90 +25,55 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
-    health_check: Annotated[
-        str | None,
-        Key(
-            'Path, or method and path. Status 2xx or 3xx passes. `""` checks only that the port is open.',
-            default=_IN_LB,
-            check=check_health_check,
-        ),
-    ] = None
-    health_check_host: Annotated[
-        str | None,
-        Key(
-            '`Host` header of the health check. `""` sends none.',
-            default="the backend's first routed host without a wildcard, preferring routes without a path",
-            is_derived=True,
-        ),
-    ] = None
-    health_check_https: Annotated[
-        bool | None,
-        Key(
-            "Send `X-Forwarded-Proto: https` in the health check. Set it if another proxy terminates TLS.",
-            default="yes, if the backend is served over HTTPS",
-            is_derived=True,
-        ),
-    ] = None
-    health_check_interval: Annotated[
-        str | None, Key("Time between two health checks.", default=_IN_LB, check=check_interval)
-    ] = None
+    health_check: Annotated[str | None, Key(check=values.check_health_check)] = None
+    """Path, or method and path. Status 2xx or 3xx passes. `""` checks only that the port is open.
+
+    Default: as in `[lb]`.
+    """
+    health_check_host: Annotated[str | None, Key(is_derived=True)] = None
+    """`Host` header of the health check. `""` sends none.
+
+    Default: the backend's first routed host without a wildcard, preferring routes without a path.
+    """
+    health_check_https: Annotated[bool | None, Key(is_derived=True)] = None
+    """Send `X-Forwarded-Proto: https` in the health check. Set it if another proxy terminates TLS.
+
+    Default: yes, if the backend is served over HTTPS.
+    """
+    health_check_interval: Annotated[str | None, Key(check=values.check_interval)] = None
+    """Time between two health checks. Default: as in `[lb]`."""
     tcp_listen: Annotated[
-        tuple[str, ...] | None,
-        Key(
-            "Makes the backend a [TCP service](../howto/haproxy.md#serve-a-tcp-service) on these addresses.",
-            check=check_binds,
-            printed_by="tcp_services",
-        ),
+        tuple[str, ...] | None, Key(check=values.check_binds, printed_by="tcp_services")
     ] = None
-    maintenance: Annotated[
-        bool, _http_rule("Answer every request with status 503 and the maintenance page.")
-    ] = False
-    maintenance_page: Annotated[
-        str | None,
-        _http_rule(
-            "Absolute path of that page.",
-            default="`error_page_503`, or a built-in page",
-            check=check_page_path,
-        ),
-    ] = None
-    balance: Annotated[
-        str | None, Key("Load balancing algorithm.", default=_IN_HAPROXY, check=check_balance)
-    ] = None
-    sticky_cookie: Annotated[
-        str | None,
-        _http_rule(
-            'Cookie for sticky sessions. `""` turns them off.', default=_IN_HAPROXY, check=check_optional_name
-        ),
-    ] = None
-    timeout_connect: Annotated[str | None, _timeout("Timeout for each connection attempt.")] = None
-    timeout_server: Annotated[str | None, _timeout("Timeout for an inactive server.")] = None
-    timeout_tunnel: Annotated[str | None, _timeout("Timeout for idle WebSockets and TCP connections.")] = None
-    timeout_check: Annotated[str | None, _timeout("Timeout for a health check.")] = None
-    wait_for_server: Annotated[
-        str | None,
-        Key(
-            "How long [requests wait](../howto/wait-for-server.md): up to `10m`, or `off`.",
-            default=_IN_LB,
-            needs_http=True,
-            works_in_any_file=True,
-        ),
-    ] = None
-    lines: Annotated[
-        tuple[str, ...], Key("Lines to add to the backend's section.", check=check_lines, is_file_only=True)
-    ] = ()
-    max_unavailable: Annotated[
-        int | str | None,
-        Key("How many hosts may deploy or be ejected at once.", default=_IN_LB, works_in_any_file=True),
-    ] = None
-    eject: Annotated[
-        bool | None,
-        Key(
-            "[Eject](failures.md#a-failing-server-is-ejected) a failing HTTP server.",
-            default="no",
-            needs_http=True,
-            works_in_any_file=True,
-        ),
-    ] = None
+    """Makes the backend a [TCP service](../howto/haproxy.md#serve-a-tcp-service) on these addresses."""
+    maintenance: Annotated[bool, _http_rule()] = False
+    """Answer every request with status 503 and the maintenance page."""
+    maintenance_page: Annotated[str | None, _http_rule(check=values.check_page_path)] = None
+    """Absolute path of that page. Default: `error_page_503`, or a built-in page."""
+    basic_auth: Annotated[tuple[str, ...], _http_rule(is_secret=True, words=Words.LINES)] = ()
+    """Require `USER:PASSWORD`, or one of a list."""
+    basic_auth_paths: Annotated[tuple[str, ...], _http_rule()] = ()
+    """Paths with a password. Default: all."""
+    balance: Annotated[str | None, Key(check=values.check_balance)] = None
+    """Load balancing algorithm. Default: as in `[lb.haproxy]`."""
+    sticky_cookie: Annotated[str | None, _http_rule(check=values.check_optional_name)] = None
+    """Cookie for sticky sessions. `""` turns them off. Default: as in `[lb.haproxy]`."""
+    timeout_connect: Annotated[str | None, _timeout()] = None
+    """Timeout for each connection attempt. Default: as in `[lb.haproxy]`."""
+    timeout_server: Annotated[str | None, _timeout()] = None
+    """Timeout for an inactive server. Default: as in `[lb.haproxy]`."""
+    timeout_tunnel: Annotated[str | None, _timeout()] = None
+    """Timeout for idle WebSockets and TCP connections. Default: as in `[lb.haproxy]`."""
+    timeout_check: Annotated[str | None, _timeout()] = None
+    """Timeout for a health check. Default: as in `[lb.haproxy]`."""
+    wait_for_server: Annotated[str | None, Key(needs_http=True, works_in_any_file=True)] = None
+    """How long [requests wait](../howto/wait-for-server.md): up to `10m`, or `off`. Default: as in `[lb]`."""
+    lines: Annotated[tuple[str, ...], Key(check=values.check_lines, is_file_only=True)] = ()
+    """Lines to add to the backend's section."""
+    max_unavailable: Annotated[int | str | None, Key(works_in_any_file=True)] = None
+    """How many hosts may deploy or be ejected at once. Default: as in `[lb]`."""
+    eject: Annotated[bool | None, Key(needs_http=True, works_in_any_file=True)] = None
+    """[Eject](failures.md#a-failing-server-is-ejected) a failing HTTP server. Default: no."""
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -128,7 +84,8 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             )
         if self.is_tcp:
             self._check_tcp_service()
-        wait_seconds(self.wait_for_server or "")
+        list(auth_rules("", self.basic_auth, self.basic_auth_paths))
+        values.wait_seconds(self.wait_for_server or "")
         if self.max_unavailable is not None:
             try:
                 max_unavailable_text(self.max_unavailable)

@@ -16,7 +16,7 @@ from gossip.errors import ConfigError
 from gossip.settings.setting import Implied
 from gossip.text.host_port import MAX_PORT
 from lb.certificates.published import Redirects
-from lb.haproxy.render.routes import REQUEST_HOST
+from lb.haproxy.render.routes import CHALLENGES, REQUEST_HOST
 from lb.haproxy.render.table_key import Key, check_values
 from lb.haproxy.render.values import acl_lines, check_binds, check_path
 
@@ -25,13 +25,13 @@ IMAGE_HTTPS_PORT = 8443
 MAX_PATH = 1000
 MAX_TRUSTED_PROXIES = 1000
 _DEFAULT_LISTEN = Implied((f"*:{HTTPS_PORT}",))
-_CHALLENGES = "/.well-known/acme-challenge/"
 _THUMBPRINT = re.compile(r"[A-Za-z0-9_-]{43}")
 _HSTS_HEADER = "Strict-Transport-Security"
 _HSTS_MAX_AGE = re.compile(r"([0-9]{1,9})([smhd])")
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 _RETIRED_HOST = re.compile(r"(\*\.)?[a-z0-9_.:-]{1,253}")
 _CERTIFICATE_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_.-]{0,252}")
+UNLESS_PROTO_IS_SENT = "unless { req.hdr(x-forwarded-proto) -m found }"
 _SAYS_HTTPS = "{ req.hdr(x-forwarded-proto) -i https }"
 _SENT_HTTPS_VARIABLE = "txn.lb_sent_https"
 _SENT_HTTPS = f"{{ var({_SENT_HTTPS_VARIABLE}) -m found }}"
@@ -51,43 +51,33 @@ class HttpsSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
-    certificates: Annotated[str, Key("Absolute path of a directory with your own certificates and keys.")] = (
-        ""
-    )
-    listen: Annotated[
-        tuple[str, ...],
-        Key(
-            "Addresses on which HAProxy accepts HTTPS. With `acme_email`, the HAProxy image listens on "
-            "`:8443` and redirects to port 443.",
-            check=check_binds,
-        ),
-    ] = _DEFAULT_LISTEN
-    redirect: Annotated[bool, Key("Redirect HTTP to HTTPS for hosts that have a certificate.")] = True
-    redirect_port: Annotated[
-        int | None,
-        Key(
-            "Port in that redirect. Set it if a container's port is published under another number.",
-            default="the first port in `listen`",
-        ),
-    ] = None
-    acme_account: Annotated[
-        str,
-        Key(
-            "Key file of the ACME account whose HTTP-01 challenges HAProxy answers.",
-            default="the oldest account next to `certificates`, with staging accounts last",
-        ),
-    ] = ""
-    acme_thumbprint: Annotated[str, Key("Thumbprint of that account, instead of `acme_account`.")] = ""
-    hsts_max_age: Annotated[
-        str,
-        Key(
-            "Send `Strict-Transport-Security` with this lifetime, such as `365d`. `0s` withdraws the policy."
-        ),
-    ] = ""
-    hsts_include_subdomains: Annotated[bool, Key("Extend that policy to all subdomains.")] = False
-    retired_hosts: Annotated[
-        tuple[str, ...], Key("Host names whose certificate is no longer served once its file is gone.")
-    ] = ()
+    certificates: Annotated[str, Key()] = ""
+    """Absolute path of a directory with your own certificates and keys."""
+    listen: Annotated[tuple[str, ...], Key(check=check_binds)] = _DEFAULT_LISTEN
+    """Addresses on which HAProxy accepts HTTPS.
+
+    With `acme_email`, the HAProxy image listens on `:8443` and redirects to port 443.
+    """
+    redirect: Annotated[bool, Key()] = True
+    """Redirect HTTP to HTTPS for hosts that have a certificate."""
+    redirect_port: Annotated[int | None, Key()] = None
+    """Port in that redirect. Set it if a container's port is published under another number.
+
+    Default: the first port in `listen`.
+    """
+    acme_account: Annotated[str, Key()] = ""
+    """Key file of the ACME account whose HTTP-01 challenges HAProxy answers.
+
+    Default: the oldest account next to `certificates`, with staging accounts last.
+    """
+    acme_thumbprint: Annotated[str, Key()] = ""
+    """Thumbprint of that account, instead of `acme_account`."""
+    hsts_max_age: Annotated[str, Key()] = ""
+    """Send `Strict-Transport-Security` with this lifetime, such as `365d`. `0s` withdraws the policy."""
+    hsts_include_subdomains: Annotated[bool, Key()] = False
+    """Extend that policy to all subdomains."""
+    retired_hosts: Annotated[tuple[str, ...], Key()] = ()
+    """Host names whose certificate is no longer served once its file is gone."""
 
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
@@ -176,7 +166,7 @@ class Https(Struct, frozen=True):
     def _challenge_rules(self) -> Iterator[str]:
         respond, is_challenge = (
             "http-request return status 200 content-type text/plain",
-            f"path_beg {_CHALLENGES}",
+            f"path_beg {CHALLENGES}",
         )
         if self.challenge_map:
             response = f"path,field(-1,/),map({self.challenge_map})"
@@ -185,7 +175,7 @@ class Https(Struct, frozen=True):
             # The response repeats the token, so the pattern allows only the characters of a real token.
             yield (
                 f'{respond} lf-string "%[path,field(-1,/)].{self.thumbprint}" '
-                f"if {{ path_reg '^{_CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
+                f"if {{ path_reg '^{CHALLENGES.replace('.', '[.]')}[-_A-Za-z0-9]+$' }}"
             )
         if hosts := _safe_names(self.automatic_hosts):
             # An application that received these requests could get a certificate for the host.
@@ -214,7 +204,7 @@ class Https(Struct, frozen=True):
         suffix = "" if port == HTTPS_PORT else f":{port}"
         return (
             f"http-request redirect location https://%[{REQUEST_HOST}]{suffix}%[pathq] code 308 "
-            f"if {hosts} !{{ ssl_fc }} !{unless} {{ path_beg / }} !{{ path_beg {_CHALLENGES} }}"
+            f"if {hosts} !{{ ssl_fc }} !{unless} {{ path_beg / }} !{{ path_beg {CHALLENGES} }}"
         )
 
 
@@ -238,15 +228,18 @@ def _safe_names(names: Iterable[str]) -> list[str]:
 
 
 def forwarding_rules(
-    trusted_proxies: tuple[str, ...], *, is_edge: bool, has_forwardfor: bool
+    trusted_proxies: tuple[str, ...], *, is_edge: bool, has_forwardfor: bool, is_plain: bool = False
 ) -> Iterator[str]:
     """Yield the frontend lines for ``X-Forwarded-Proto`` and ``X-Forwarded-For``.
 
     At the edge, the headers that a peer sends are removed, unless the peer is one of `trusted_proxies`.
     The peer's address is then appended, unless the operator has set ``option forwardfor`` for that purpose.
+    A frontend that `is_plain` is known to have no TLS, and gets a cheaper rule.
     """
-    if is_edge:
+    if trusted_proxies:  # the operator's lines can read the variable
         yield from acl_lines("trusted_proxy src", trusted_proxies)
+        yield "http-request set-var(txn.client_ip) req.hdr_ip(X-Forwarded-For,-1) if trusted_proxy"
+    if is_edge:
         condition = " unless trusted_proxy" if trusted_proxies else ""
         yield f"http-request del-header X-Forwarded-For{condition}"
         yield f"http-request del-header X-Forwarded-Proto{condition}"
@@ -255,10 +248,8 @@ def forwarding_rules(
         has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
         yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
         yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"
-    yield (
-        "http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)] "
-        "unless { req.hdr(x-forwarded-proto) -m found }"
-    )
+    action, scheme = ("add", "http") if is_plain else ("set", "%[ssl_fc,iif(https,http)]")
+    yield f"http-request {action}-header X-Forwarded-Proto {scheme} {UNLESS_PROTO_IS_SENT}"
 
 
 def is_https_line(line: str) -> bool:

@@ -9,31 +9,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.haproxy.render import values
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import check_distinct, check_not_identical
 from lb.haproxy.render.https import Https, check_networks
-from lb.haproxy.render.routes import (
-    NO_ROUTE,
-    Route,
-)
-from lb.haproxy.render.table_key import Key, check_values
-from lb.haproxy.render.values import (
-    UNPRINTABLE,
-    check_balance,
-    check_binds,
-    check_duration,
-    check_health_check,
-    check_interval,
-    check_lines,
-    check_name,
-    check_optional_name,
-    check_page_path,
-    check_path,
-    is_bind,
-    is_loopback_bind,
-    wait_seconds,
-    with_method,
-)
+from lb.haproxy.render.routes import NO_ROUTE, Route, is_url
+from lb.haproxy.render.table_key import Key, check_values, keys_of
 from lb.policy.validation import is_safe_name
 
 MAX_SOCKET_PATH = 91
@@ -42,7 +23,8 @@ MAX_FILE_PATH = 1000
 """Maximum length of a path that the template prints. Real paths are much shorter."""
 STRICT_KEYWORD = "zero-warning"
 STRICT_REASON = "HAProxy warns about each server that is down at a reload, and would then refuse to reload"
-_duration = partial(Key, check=check_duration, is_imported=True)
+_in_lb = partial(Key, is_only_in_lb=True)
+_duration = partial(Key, check=values.check_duration, is_imported=True)
 _LOG = re.compile(r"[A-Za-z0-9_.:/@<>\[\]-]+( [A-Za-z0-9_.:/@<>\[\]-]+)*")
 
 
@@ -52,11 +34,12 @@ class Frontend(Struct, frozen=True, forbid_unknown_fields=True):
     An address may be followed by ``bind`` options: ``:443 ssl crt /etc/ssl/site.pem alpn h2,http/1.1``.
     """
 
-    name: Annotated[str, Key("The frontend's name.")] = "http"
-    binds: Annotated[tuple[str, ...], Key("[Addresses](haproxy.md#listen-addresses) to listen on.")] = (
-        "*:80",
-    )
-    backend: Annotated[str, Key("Backend that gets the requests. Leave it out if you use routes.")] = "web"
+    name: Annotated[str, Key()] = "http"
+    """The frontend's name."""
+    binds: Annotated[tuple[str, ...], Key()] = ("*:80",)
+    """[Addresses](haproxy.md#listen-addresses) to listen on."""
+    backend: Annotated[str, Key()] = "web"
+    """Backend that gets the requests. Leave it out if you use routes."""
 
 
 class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -66,135 +49,74 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         ConfigError: a value is invalid, or is not safe to write into haproxy.cfg.
     """
 
-    frontends: Annotated[
-        tuple[Frontend, ...],
-        Key("[The frontends](#keys-of-lbhaproxyfrontends).", default="one, on `listen`", is_file_only=True),
-    ] = (Frontend(),)
+    frontends: Annotated[tuple[Frontend, ...], Key(is_file_only=True)] = (Frontend(),)
+    """[The frontends](#keys-of-lbhaproxyfrontends). Default: one, on `listen`."""
     routes: Annotated[tuple[Route, ...], Key(is_derived=True)] = ()
     backend: Annotated[dict[str, BackendSettings], Key(is_derived=True)] = {}  # by the backend's name
     https: Annotated[Https | None, Key(is_derived=True)] = None  # applies to the first frontend
-    trusted_proxies: Annotated[tuple[str, ...], Key(check=check_networks)] = ()
+    trusted_proxies: Annotated[tuple[str, ...], _in_lb(check=check_networks)] = ()
     proxy_protocol_from: Annotated[
         tuple[str, ...],
-        Key(check=check_networks, needs_http=True, printed_by="frontend.rules", is_essential=True),
+        _in_lb(check=check_networks, needs_http=True, printed_by="frontend.rules", is_essential=True),
     ] = ()
     error_page_503: Annotated[
         str,
-        Key(
-            check=check_page_path,
+        _in_lb(
+            check=values.check_page_path,
             needs_http=True,
             printed_by="error_page",
             replaces="errorfile 503",
             is_essential=True,
         ),
     ] = ""
-    wait_for_server: Annotated[str, Key(works_in_any_file=True)] = ""
+    wait_for_server: Annotated[str, _in_lb(works_in_any_file=True)] = ""
     directory: Annotated[str, Key(is_derived=True)] = "/etc/haproxy"  # of haproxy.cfg
-    stats_bind: Annotated[str | None, Key("As in `[lb]`.")] = "127.0.0.1:8404"
-    stats_auth: Annotated[str, Key()] = ""  # USER:PASSWORD for the stats page; "" for none
+    stats_bind: Annotated[str | None, Key()] = "127.0.0.1:8404"
+    stats_auth: Annotated[str, _in_lb()] = ""
     admin_socket: Annotated[str, Key(is_derived=True)] = "/run/haproxy/admin.sock"
     state_file: Annotated[str, Key(is_derived=True)] = "/var/lib/gossip-lb/server-state"
-    user: Annotated[
-        str | None,
-        Key(
-            "User that runs HAProxy's workers.",
-            default="`haproxy`, if it exists and root starts HAProxy",
-            check=check_optional_name,
-            is_imported=True,
-        ),
-    ] = None
-    group: Annotated[
-        str | None,
-        Key(
-            "Group that runs HAProxy's workers.",
-            default="like `user`",
-            check=check_optional_name,
-            is_imported=True,
-        ),
-    ] = None
-    log: Annotated[
-        str,
-        Key(
-            'Arguments of HAProxy\'s `log` line. For an access log, remove the word `notice`. `""` turns '
-            "logging off.",
-            replaces="log",
-        ),
-    ] = "stdout format raw local0 notice"
-    global_lines: Annotated[
-        tuple[str, ...],
-        Key(
-            "Lines to append to `global`. They override the [built-in values](haproxy.md#built-in-values).",
-            check=check_lines,
-            is_file_only=True,
-        ),
-    ] = ()
-    defaults_lines: Annotated[
-        tuple[str, ...],
-        Key(
-            "Lines to append to `defaults`. They do not apply to TCP services.",
-            check=check_lines,
-            is_file_only=True,
-        ),
-    ] = ()
-    balance: Annotated[
-        str,
-        Key("Load balancing algorithm: `roundrobin`, `leastconn`, `first` or `random`.", check=check_balance),
-    ] = "roundrobin"
-    health_check: Annotated[str, Key("As in `[lb]`.", check=check_health_check, needs_http=True)] = ""
-    health_check_interval: Annotated[str, Key(check=check_interval, is_essential=True)] = "2s"
-    sticky_cookie: Annotated[
-        str,
-        Key(
-            "Name of the cookie for [sticky sessions](haproxy.md#sticky-sessions).",
-            check=check_optional_name,
-            printed_by="backend.rules",
-        ),
-    ] = ""
-    retry_non_idempotent: Annotated[
-        bool,
-        Key("Also retry requests such as POSTs after a server has received them.", works_in_any_file=True),
-    ] = False
-    hard_stop_after: Annotated[
-        str, _duration("How long an old worker may keep finishing requests after a reload.")
-    ] = "5m"
-    close_spread_time: Annotated[
-        str,
-        Key(
-            "HAProxy's `close-spread-time`. [Leave it unset.](haproxy.md#custom-templates)",
-            default="none",
-            check=check_duration,
-            printed_by="global_defaults",
-        ),
-    ] = "30s"
+    user: Annotated[str | None, Key(check=values.check_optional_name, is_imported=True)] = None
+    """User that runs HAProxy's workers. Default: `haproxy`, if it exists and root starts HAProxy."""
+    group: Annotated[str | None, Key(check=values.check_optional_name, is_imported=True)] = None
+    """Group that runs HAProxy's workers. Default: like `user`."""
+    log: Annotated[str, Key(replaces="log")] = "stdout format raw local0 notice"
+    """Arguments of HAProxy's `log` line.
+
+    For an access log, remove the word `notice`. `""` turns logging off.
+    """
+    global_lines: Annotated[tuple[str, ...], Key(check=values.check_lines, is_file_only=True)] = ()
+    """Lines to append to `global`. They override the [built-in values](haproxy.md#built-in-values)."""
+    defaults_lines: Annotated[tuple[str, ...], Key(check=values.check_lines, is_file_only=True)] = ()
+    """Lines to append to `defaults`. They do not apply to TCP services."""
+    balance: Annotated[str, Key(check=values.check_balance)] = "roundrobin"
+    """Load balancing algorithm: `roundrobin`, `leastconn`, `first` or `random`."""
+    health_check: Annotated[str, Key(check=values.check_health_check, needs_http=True)] = ""
+    health_check_interval: Annotated[str, _in_lb(check=values.check_interval, is_essential=True)] = "2s"
+    sticky_cookie: Annotated[str, Key(check=values.check_optional_name, printed_by="backend.rules")] = ""
+    """Name of the cookie for [sticky sessions](haproxy.md#sticky-sessions)."""
+    retry_non_idempotent: Annotated[bool, Key(works_in_any_file=True)] = False
+    """Also retry requests such as POSTs after a server has received them."""
+    hard_stop_after: Annotated[str, _duration()] = "5m"
+    """How long an old worker may keep finishing requests after a reload."""
+    close_spread_time: Annotated[str, Key(check=values.check_duration, printed_by="global_defaults")] = "30s"
+    """HAProxy's `close-spread-time`. [Leave it unset.](haproxy.md#custom-templates) Default: none."""
     # TCP repeats a lost SYN after 1 s and after 3 s.
-    timeout_connect: Annotated[
-        str, _duration("How long each of the four attempts to connect to a server may take.")
-    ] = "4s"
-    timeout_client: Annotated[str, _duration("How long a client may be inactive.")] = "50s"
-    timeout_server: Annotated[
-        str,
-        _duration(
-            "How long a server may be inactive, before its response or between two server-sent events."
-        ),
-    ] = "50s"
+    timeout_connect: Annotated[str, _duration()] = "4s"
+    """How long each of the four attempts to connect to a server may take."""
+    timeout_client: Annotated[str, _duration()] = "50s"
+    """How long a client may be inactive."""
+    timeout_server: Annotated[str, _duration()] = "50s"
+    """How long a server may be inactive, before its response or between two server-sent events."""
     timeout_tunnel: Annotated[
-        str,
-        Key(
-            "How long a WebSocket, or a connection to a TCP service, may be idle.",
-            check=check_duration,
-            replaces="timeout tunnel",
-            is_essential=True,
-        ),
+        str, Key(check=values.check_duration, replaces="timeout tunnel", is_essential=True)
     ] = "1h"
-    timeout_check: Annotated[str, _duration("How long HAProxy waits for the response to a health check.")] = (
-        "2s"
-    )
-    timeout_http_request: Annotated[
-        str, _duration("How long a client may take to send its request headers.")
-    ] = "10s"
-    timeout_http_keep_alive: Annotated[
-        str, _duration("How long a client connection stays open between requests.")
-    ] = "10s"
+    """How long a WebSocket, or a connection to a TCP service, may be idle."""
+    timeout_check: Annotated[str, _duration()] = "2s"
+    """How long HAProxy waits for the response to a health check."""
+    timeout_http_request: Annotated[str, _duration()] = "10s"
+    """How long a client may take to send its request headers."""
+    timeout_http_keep_alive: Annotated[str, _duration()] = "10s"
+    """How long a client connection stays open between requests."""
     written_keys: Annotated[tuple[str, ...], Key(is_derived=True)] = ()  # even those with default values
 
     def __post_init__(self) -> None:
@@ -203,7 +125,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         _check_stats(self.stats_bind, self.stats_auth)
         check_values(self)
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
-            check_path(field, getattr(self, field), limit)
+            values.check_path(field, getattr(self, field), limit)
         if self.has_waits and ("'" in self.directory or not self.directory.isprintable()):
             raise ConfigError(f"wait_for_server cannot be used in {self.directory!r}: rename that directory")
         _check_log(self.log)
@@ -217,7 +139,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """The settings with the defaults that depend on other settings, as a template prints them."""
         return replace(
             self,
-            health_check=with_method(self.health_check),
+            health_check=values.with_method(self.health_check),
             global_lines=tuple(line for line in self.global_lines if line.split()[0] != STRICT_KEYWORD),
         )
 
@@ -231,7 +153,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         health_check = general.health_check if own.health_check is None else own.health_check
         return replace(
             own,
-            health_check=with_method(health_check),
+            health_check=values.with_method(health_check),
             balance=own.balance or self.balance,
             sticky_cookie=general.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
         )
@@ -241,7 +163,9 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         own = self.backend.get(backend, BackendSettings())
         if own.is_tcp:
             return 0.0
-        return wait_seconds(self.wait_for_server if own.wait_for_server is None else own.wait_for_server)
+        return values.wait_seconds(
+            self.wait_for_server if own.wait_for_server is None else own.wait_for_server
+        )
 
     @property
     def has_waits(self) -> bool:
@@ -251,7 +175,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @property
     def longest_wait(self) -> float:
         """The longest `wait_for_server` in seconds, or 0."""
-        return max([wait_seconds(self.wait_for_server), *map(self.wait_of, self.backend)])
+        return max([values.wait_seconds(self.wait_for_server), *map(self.wait_of, self.backend)])
 
     def binds(self, https_listen: Sequence[str]) -> Iterator[tuple[str, str]]:
         """Yield the name of the setting and the address of each listener other than the stats page."""
@@ -274,7 +198,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 def with_routes(config: RenderConfig, routes: Sequence[Route]) -> RenderConfig:
     """Return `config` with `routes` applied to all frontends. Requests that match no route get a 404."""
-    is_complete = not routes[-1].condition
+    is_complete = not routes[-1].condition and not is_url(routes[-1].backend)
     default = routes[-1].backend if is_complete else NO_ROUTE
     return replace(
         config,
@@ -307,15 +231,17 @@ def _check_frontends(frontends: tuple[Frontend, ...]) -> None:
     if len(set(names)) < len(names):
         raise ConfigError(f"frontends {', '.join(names[1:])}: each needs its own name, and not 'stats'")
     for frontend in frontends:
-        check_name("frontend", frontend.name)
-        check_binds("bind", frontend.binds)
+        values.check_name("frontend", frontend.name)
+        values.check_binds("bind", frontend.binds)
 
 
 def _check_stats(bind: str | None, auth: str) -> None:
     user, _, password = auth.partition(":")
-    if auth and (not is_safe_name(user) or not password or "'" in password or UNPRINTABLE.search(password)):
+    if auth and (
+        not is_safe_name(user) or not password or "'" in password or values.UNPRINTABLE.search(password)
+    ):
         raise ConfigError("stats_auth: write it like USER:PASSWORD, without ' in the password")
-    if bind is not None and not (is_bind(bind) if auth else is_loopback_bind(bind)):
+    if bind is not None and not (values.is_bind(bind) if auth else values.is_loopback_bind(bind)):
         advice = (
             "write it like *:8404"
             if auth
@@ -325,3 +251,4 @@ def _check_stats(bind: str | None, auth: str) -> None:
 
 
 DEFAULTS = RenderConfig()
+RENDER_ONLY = [name for name, key in keys_of(RenderConfig).items() if key.is_derived or key.is_only_in_lb]

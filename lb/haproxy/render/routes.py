@@ -1,7 +1,7 @@
 """Parse the route table, and translate it into HAProxy rules. The module does no I/O.
 
-A route sends requests for a host, or for a path on that host, to a backend. Only the operator of the load
-balancer writes routes; members cannot. The most specific host wins (exact name, then the longest wildcard,
+A route sends requests for a host, or for a path on that host, to a backend or a URL. Only the operator
+writes routes; members cannot. The most specific host wins (exact name, then the longest wildcard,
 then ``*``), and within a host the longest path.
 
 HAProxy compares a normalized copy of the request path with the routes, and forwards the original path.
@@ -27,14 +27,16 @@ Custom templates may instead print one ``use_backend`` rule for each `Route`, wh
 
 import posixpath
 import re
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from itertools import product, starmap
 from typing import NamedTuple
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes, urlsplit
 
 from msgspec import Struct
 
 from gossip.errors import ConfigError
 from gossip.settings.lenient import bare, key_value_pairs, quoted
+from lb.policy.validation import parse_port
 
 ALL = "*"
 MAX_ROUTES = 1000
@@ -43,6 +45,9 @@ MAX_PATH = 1024
 """Characters of a route's path, after percent-encoding."""
 MAX_PARENT_SEGMENTS = 8
 """``..`` segments that are resolved in a request path. HAProxy has no loop, so each takes one converter."""
+MAX_REDIRECTS = 10
+"""Routes that redirect one request in a row. More count as a loop."""
+CHALLENGES = "/.well-known/acme-challenge/"
 NO_ROUTE = "no:route"
 """The backend for requests that match no route. The colon keeps it apart from backends that users name."""
 
@@ -50,6 +55,7 @@ _MAX_HOST = 253
 _LABEL = r"(?!-)[a-z0-9_-]{1,63}(?<!-)"
 _HOST = re.compile(rf"{_LABEL}(\.{_LABEL})*")
 _SCHEME = re.compile(r"\Ahttps?://(?=[^/])", re.IGNORECASE)
+_URL = re.compile(r"(https?://)([^/:*]+)(?::([0-9]+))?(/[^*]*)?", re.IGNORECASE)
 _DEFAULT_PORTS = ("80", "443")
 _PATH = re.compile(r"([A-Za-z0-9_.~:@+/-]|%[0-9A-Fa-f]{2}|[^\x00-\x7f])*")
 _PATH_WILDCARD = re.compile(r"/\*\*?\Z")
@@ -95,15 +101,21 @@ KEY_PREFIX = "route:"
 _HOST_VARIABLE = f"{VARIABLE_PREFIX}host"
 _ENCODED_PATH_VARIABLE = f"{VARIABLE_PREFIX}encoded_path"
 _BACKEND_VARIABLE = f"{VARIABLE_PREFIX}backend"
+_IS_FOUND = f"{{ var({_BACKEND_VARIABLE}) -m found }}"
 _ENCODE_PATH_RULE = (
     f"http-request set-var({_ENCODED_PATH_VARIABLE}) "
     f"var({PATH_VARIABLE}),bytes(0,{MAX_PATH + 1}),url_enc,regsub(%2F,/,g)"
 )
 """Encodes the path as `_key` does, because a key in a map cannot contain spaces or escapes."""
+_USE_BACKEND_RULE = f"use_backend %[var({_BACKEND_VARIABLE})] if {_IS_FOUND}"
+_REDIRECT_RULE = (
+    f"http-request redirect location %[var({_BACKEND_VARIABLE})]%[pathq] code 308 "
+    f"if {{ var({_BACKEND_VARIABLE}) -m sub / }} {{ path_beg / }} !{{ path_beg {CHALLENGES} }}"
+)
 
 
 class Route(Struct, frozen=True):
-    """Requests that meet HAProxy's `condition` ("" for all requests) go to `backend`.
+    """Requests that meet HAProxy's `condition` ("" for all requests) go to `backend`, which may be a URL.
 
     `condition` stands alone. `short_condition` is equivalent and faster, but needs the lines of
     `route_rules` in the same frontend. `key` stands for the same requests in `route_table`.
@@ -131,9 +143,17 @@ def parse_route_table(value: object) -> dict[str, str]:
     `value` is a table, a list of ``ROUTE=BACKEND`` texts, or one text with commas between them.
 
     Raises:
-        ValueError: a route is invalid, or is given twice with different backends.
+        ValueError: a route is invalid, redirects in a loop, or is given twice with different backends.
     """
-    return {str(pattern): backend for pattern, backend in _backends_by_pattern(_pairs(value)).items()}
+    routes = _backends_by_pattern(_pairs(value))
+    for pattern in routes:
+        _check_redirects_end(pattern, routes)
+    return {str(pattern): backend for pattern, backend in routes.items()}
+
+
+def is_url(target: str) -> bool:
+    """Return whether the `target` of a route is meant as a URL, and not as a backend."""
+    return "/" in target
 
 
 def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Route, ...]:
@@ -147,7 +167,7 @@ def parse_routes(table: Mapping[str, str], backends: Container[str]) -> tuple[Ro
     except ValueError as error:
         raise ConfigError(f"routes: {error}") from None
     for pattern, backend in routes.items():
-        if backend not in backends:
+        if backend not in backends and not is_url(backend):
             raise ConfigError(
                 f"routes: {quoted(str(pattern))} leads to {quoted(backend)}, which is not in backends: "
                 "add it there"
@@ -179,26 +199,41 @@ def route_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
     path_rules = route_rules(routes)
     hosts = [route.key.removeprefix(KEY_PREFIX).partition(":")[0] for route in routes]
     hosts.sort(key=lambda host: (host.startswith(ALL), -host.count(".")))
-    is_found = f"{{ var({_BACKEND_VARIABLE}) -m found }}"
     return (
         *((*path_rules, _ENCODE_PATH_RULE) if path_rules else ()),
         f"http-request set-var({_HOST_VARIABLE}) {REQUEST_HOST}",
         *(
             f'http-request set-var({_BACKEND_VARIABLE}) "{host_key},concat(:,{_ENCODED_PATH_VARIABLE}),'
-            f"map_beg('${{.FILE}}')\" unless {is_found}"
+            f"map_beg('${{.FILE}}')\" unless {_IS_FOUND}"
             for host_key in dict.fromkeys(map(_host_key_expression, hosts))
         ),
-        f"use_backend %[var({_BACKEND_VARIABLE})] if {is_found}",
+        *((_REDIRECT_RULE,) if has_redirects(routes) else ()),
+        _USE_BACKEND_RULE,
     )
 
 
 def linear_lookup(routes: Sequence[Route]) -> tuple[str, ...]:
     """Return frontend lines that do what `route_lookup` does without a map, by trying one rule per route."""
-    rules = (
-        f"use_backend {route.backend}" + (f" if {route.short_condition}" if route.short_condition else "")
-        for route in routes
-    )
-    return (*route_rules(routes), *rules)
+    rules = list(route_rules(routes))
+    if has_redirects(routes):
+        choose = f"http-request set-var({_BACKEND_VARIABLE})"
+        rules += (f"{choose} str({each.backend}) if !{_IS_FOUND} {each.short_condition}" for each in routes)
+        return (*rules, _REDIRECT_RULE, _USE_BACKEND_RULE)
+    for route in routes:
+        rules.append(f"use_backend {route.backend} if {route.short_condition}".removesuffix(" if "))
+    return tuple(rules)
+
+
+def has_redirects(routes: Iterable[Route]) -> bool:
+    """Return whether any of `routes` leads to a URL."""
+    return any(is_url(route.backend) for route in routes)
+
+
+def plain_http_redirects(lookup: Sequence[str]) -> Iterator[str]:
+    """Yield the lines of `lookup` that precede the redirect to HTTPS, which would otherwise add a hop."""
+    for rule in lookup[:-1] if _REDIRECT_RULE in lookup else ():
+        action, _, condition = rule.replace(" unless ", " if !").partition(" if ")
+        yield f"{action} if !{{ ssl_fc }} {condition}".rstrip()
 
 
 def has_restricted_socket(text: str) -> bool:
@@ -213,7 +248,8 @@ def route_table(routes: Sequence[Route]) -> tuple[str, ...]:
 
 def backends_of(routes: Mapping[str, str]) -> tuple[str, ...]:
     """Return the backends in `routes`. The backend of ``*`` is first, so members serve in it by default."""
-    return tuple(sorted({*routes.values()}, key=lambda name: (name != routes.get(ALL), name)))
+    names = {target for target in routes.values() if not is_url(target)}
+    return tuple(sorted(names, key=lambda name: (name != routes.get(ALL), name)))
 
 
 def routed_hosts(routes: Mapping[str, str], backend: str) -> set[str]:
@@ -230,7 +266,7 @@ def hosts_by_backend(routes: Mapping[str, str]) -> dict[str, str]:
     hosts: dict[str, str] = {}
     patterns = _backends_by_pattern(routes.items())
     for pattern in sorted(patterns, key=lambda pattern: bool(pattern.path)):
-        if not pattern.host.startswith(ALL):
+        if not pattern.host.startswith(ALL) and not is_url(patterns[pattern]):
             hosts.setdefault(patterns[pattern], pattern.host)
     return hosts
 
@@ -253,9 +289,10 @@ def _pairs(value: object) -> list[tuple[str, str]]:
 
 def _backends_by_pattern(pairs: Iterable[tuple[str, str]]) -> dict[_Pattern, str]:
     routes: dict[_Pattern, str] = {}
-    for text, backend in pairs:
+    for text, target in pairs:
         try:
             pattern = _parse_pattern(text)
+            backend = _parse_url(target, pattern) if is_url(target) else target
         except ValueError as error:
             raise ValueError(f"{quoted(text)}: {error}") from None
         if routes.setdefault(pattern, backend) != backend:
@@ -268,11 +305,37 @@ def _backends_by_pattern(pairs: Iterable[tuple[str, str]]) -> dict[_Pattern, str
     return routes
 
 
+def _parse_url(text: str, route: _Pattern) -> str:
+    """Return the URL to which HAProxy appends the path and the query of each request for `route`."""
+    found = _URL.fullmatch(text)
+    scheme, name, port, path = found.groups("") if found else ("",) * 4
+    host = _ascii_host(name)
+    if len(host) > _MAX_HOST or not _HOST.fullmatch(host) or not parse_port(port or "80") or "?" in path:
+        raise ValueError(f"write the URL {quoted(text)} like https://example.com, without a query")
+    if route.path and parse_path(path):
+        raise ValueError(f"a redirect keeps the whole path: write the URL {quoted(text)} without a path")
+    return f"{scheme.lower()}{host}{port and ':'}{port}{parse_path(path)}"
+
+
+def _check_redirects_end(start: _Pattern, routes: Mapping[_Pattern, str]) -> None:
+    target, path = routes[start], start.path
+    for _ in range(MAX_REDIRECTS + 1):
+        if not is_url(target):
+            return
+        url = urlsplit(target)
+        host, path = url.hostname or "", url.path + path
+        hosts = (host, *(ALL + host[dot.start() :] for dot in re.finditer(r"\.", host)), ALL)
+        paths = [path.rsplit("/", removed)[0] for removed in range(path.count("/") + 1)]
+        matching = starmap(_Pattern, product(hosts, paths))  # the most specific comes first
+        target = next((routes[pattern] for pattern in matching if pattern in routes), "")
+    raise ValueError(f"{quoted(str(start))} redirects in a loop: write a route from {host} to a backend")
+
+
 def _parse_pattern(text: str) -> _Pattern:
     if not text or text.startswith("//"):
         raise ValueError(_FORMS)
     authority, slash, path = _SCHEME.sub("", text).partition("/")
-    return _Pattern(_parse_host(authority or ALL), _parse_path(slash + path))
+    return _Pattern(_parse_host(authority or ALL), parse_path(slash + path))
 
 
 def _parse_host(authority: str) -> str:
@@ -302,7 +365,8 @@ def _ascii_host(host: str) -> str:
     return host.lower().removesuffix(".")
 
 
-def _parse_path(text: str) -> str:
+def parse_path(text: str) -> str:
+    """Return a path prefix in its canonical spelling, without a final slash. Raises ValueError."""
     path = _PATH_WILDCARD.sub("", text)
     if not _PATH.fullmatch(path) or not path.isprintable():
         raise ValueError(

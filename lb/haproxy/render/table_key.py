@@ -1,7 +1,7 @@
 """Declares a key of the tables below ``[lb]``.
 
-Each field of a table has a `Key` in its annotation. The key's variable, its validation, its row in the manual
-and the checks that it takes effect are all derived from that declaration.
+Each field of a table has a `Key` in its annotation, from which its variable, its validation and the checks
+that it takes effect are derived. The field's docstring is its row in the manual, and may end in "Default: …".
 """
 
 from collections.abc import Callable, Mapping
@@ -13,13 +13,14 @@ from gossip.settings.setting import Setting, settings_of
 
 
 class Key(Setting, frozen=True):
-    """The declaration of a field. `help` is Markdown. Without `help`, the table does not accept the key."""
+    """The declaration of a field. It needs no `help`, because it has no flag."""
 
     help: str = ""
     warns_on_typo: bool = True
     check: Callable[[str, Any], object] | None = None  # gets the name and the value; raises ConfigError
     is_file_only: bool = False  # has no variable, because no separator could split its entries
     is_derived: bool = False  # gossip-lb computes the value, so the operator may never have set it
+    is_only_in_lb: bool = False  # comes from ``[lb]``, and is rejected in ``[lb.haproxy]``
     needs_http: bool = False
     printed_by: str = ""  # the template variable that contains the key's lines, if gossip-lb builds them
     is_essential: bool = False  # a template must print this general key, as it must every key of a backend

@@ -10,6 +10,8 @@ from lb.settings.table_variables import table_keys
 SAMPLES = {
     bool: ("no", "false"),
     int: ("444", "444"),
+    "basic_auth": "me:a, b:c",
+    "basic_auth_paths": "/admin",
     "balance": "leastconn",
     "certificates": "/certificates",
     "acme_account": "/account.key",
@@ -46,6 +48,8 @@ def test_variable_means_the_same_as_its_key_in_a_file(key, toml):
     text = SAMPLES.get(key.path[-1], "7s")
     text, literal = SAMPLES.get(key.item.kind, (text, f'"{text}"'))
     site = variables(BACKENDS="web,api", ROUTES="example.com=web", ACME_EMAIL="ops@example.com")
+    if key.path[-1] == "basic_auth_paths":
+        site |= variables(BACKEND_API_BASIC_AUTH="me:secret")
     from_variable = load_lb_config({}, None, site | {key.variable: text})
     assert from_variable == load_lb_config({}, toml(f"lb.{'.'.join(key.path)} = {literal}"), site)
     assert not [

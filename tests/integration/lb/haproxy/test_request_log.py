@@ -10,7 +10,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from tests.integration.lb.haproxy.custom_config import Client
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
-from tests.support.waiting import TIMEOUT
+from tests.support.waiting import TIMEOUT, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -36,3 +36,19 @@ async def test_requests_are_not_formatted_unless_a_backend_raises_their_level(si
     raised = BackendSettings(lines=("http-request set-log-level notice",))
     site.renderer = Renderer(replace(site.render_config, backend={"web": raised}))
     assert SKIPS not in site.content({})
+
+
+async def test_gossip_lb_logs_or_counts_each_failed_request(site: HAProxySite, caplog, monkeypatch):
+    monkeypatch.setattr("lb.haproxy.process.supervisor.PERIOD", 0.5)
+
+    async def has_left_out_lines():
+        for _ in range(10):
+            async with await trio.open_tcp_stream(HOST, site.port) as client:
+                await client.send_all(b"GET /a?b HTTP/1.1\r\nHost: shop.example:80\r\n\r\n")
+                await client.receive_some()
+        return "more requests failed" in caplog.messages
+
+    async with site.running(site.content({})):
+        await eventually_async(has_left_out_lines)
+    first = next(record for record in caplog.records if record.msg == "request failed")
+    assert (first.status, first.host, first.path, first.server) == ("503", "shop.example", "/a", "-")

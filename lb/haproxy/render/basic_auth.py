@@ -1,0 +1,67 @@
+"""The settings `basic_auth` and `basic_auth_paths`, and the lines that enforce them. No I/O.
+
+haproxy.cfg has only the SHA-256 of each ``USER:PASSWORD``. HAProxy hashes the credentials of every request,
+so a slow hash would stall other sites.
+
+Applications disagree about paths: Django serves ``/admin/../x`` from ``/admin``, and nginx serves
+``/x/..%2Fadmin`` from there. So a request needs the password unless its path is public in every reading.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from urllib.parse import quote, unquote
+
+from gossip.errors import ConfigError
+from lb.haproxy.render.routes import parse_path
+from lb.haproxy.render.values import acl_lines
+
+MAX_ENTRIES = 100
+"""Users, and paths, of one backend."""
+_PATH = "var(txn.lb_auth_path)"
+# No pattern repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
+_PATH_RULES = (
+    rf"""http-request set-{_PATH} 'path,concat(/),regsub("%5c|[\\\\]",/,gi),url_dec,"""
+    """regsub(";[^/]*","",g),regsub(//+,/,g)'""",
+    f"acl lb_protected {_PATH} -m sub /../ /./",
+    r"acl lb_protected path,regsub(%3b,;,gi) -i -m reg ';[^/;]*(%2f|%5c|[\\])|%[01]|#'",
+    "acl lb_protected req.hdr(script_name) -m found",  # gunicorn removes this header's value from the path
+)
+# "password" in the ACL's name makes gossip-lb hide the file from other users, and the line from diffs.
+_PASSWORD_ACL = "lb.password 'req.fhdr(authorization),word(2,\" \"),b64dec,sha2,hex' -i -m str"  # noqa: S105
+
+
+def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iterator[str]:
+    """Yield the lines that admit only `users` to `paths`, or to the whole backend. Raises ConfigError."""
+    if paths and not users:
+        raise ConfigError("basic_auth_paths has no effect without basic_auth: add USER:PASSWORD")
+    if max(len(users), len(paths)) > MAX_ENTRIES:
+        raise ConfigError(f"basic_auth: give at most {MAX_ENTRIES} users and {MAX_ENTRIES} paths")
+    yield from acl_lines(_PASSWORD_ACL, sorted({digest for user in users for digest in _digests(user)}))
+    if paths:
+        yield from _PATH_RULES
+        prefixes = {prefix for path in paths for prefix in _prefixes(path)}
+        yield from acl_lines(f"lb_protected {_PATH} -i -m beg", sorted(prefixes))
+    if users:
+        is_public = f"{{ {_PATH} -m beg / }} !lb_protected || " if paths else ""  # false if decoding failed
+        yield f"http-request auth realm {backend} unless {is_public}lb.password"
+
+
+def _digests(credentials: str) -> list[str]:
+    if not re.fullmatch(r"[^:]+:.+", credentials) or not credentials.isprintable():
+        raise ConfigError("basic_auth: write each entry like USER:PASSWORD, in printable characters")
+    # Browsers send UTF-8, and some libraries send Latin-1.
+    encodings = ("utf-8", "latin-1") if max(credentials) <= "\xff" else ("utf-8",)
+    return [sha256(credentials.encode(encoding)).hexdigest() for encoding in encodings]
+
+
+def _prefixes(path: str) -> list[str]:
+    """Return HAProxy's patterns for `path`. HAProxy ignores the case only of ASCII letters."""
+    try:
+        decoded = unquote(parse_path(path), errors="strict")
+    except ValueError as error:
+        raise ConfigError(f"basic_auth_paths {path!a:.80}: {error}") from None
+    if not path.startswith("/") or re.search(r"(?i)%2f|%3b|%5c|%[01]", path):
+        raise ConfigError(f"basic_auth_paths {path!a:.80}: write it like /admin")
+    spellings = (decoded,) if decoded.isascii() else (decoded, decoded.lower(), decoded.upper())
+    return [quote(f"{spelling}/").replace("%", r"\x") for spelling in spellings]

@@ -1,0 +1,129 @@
+"""No request reaches a protected page through a real HAProxy without the password."""
+
+import json
+import subprocess
+import sys
+from base64 import b64encode
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from lb.haproxy.api.blocking_socket import send_command
+from tests.e2e.https.manual import HAPROXY, blocks
+from tests.integration.lb.haproxy.configured_site import WAITING_AND_STICKY, ConfiguredSite
+from tests.support.real_haproxy import HOST, free_port
+from tests.support.waiting import TIMEOUT, eventually
+
+pytestmark = pytest.mark.haproxy
+
+
+@pytest.fixture
+def site(tmp_path):
+    with ConfiguredSite(tmp_path) as site:
+        yield site
+
+
+USERS = ['ann:it\'s "so" #1', "bob:$HOME:${x} \\ %[src],", "zoë: café ", "李:密码"]
+DJANGO = """
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.http import HttpResponse
+from django.urls import re_path
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], SECRET_KEY="x")
+urlpatterns = [re_path("^(?:admin|x/café)(?:/|$)", lambda _: HttpResponse("protected"))]
+application = get_wsgi_application()
+"""
+NGINX = """daemon off; master_process off; pid pid; events {}
+http { access_log off; %s
+  server { listen %s; root none; location ~* ^/(admin|x/café)(/|$) { return 200 protected; } } }
+"""
+SEPARATORS = st.sampled_from(["/"] * 6 + ["//", "%2F", "%2f", "/./", "\\", "%5C", ";x/", "%3B/"])
+NOISE = st.sampled_from(
+    ["x", "..", ".", "%2e%2E", ".%2e", "..;", ";", "", "%", "%00", "%0a", "#", "?", "%3F"]
+)
+PAGES = st.sampled_from(["admin", "%61dmin", "ADMIN", "adm%49n", "%2561dmin", "x/café", "x%2fcaf%c3%A9"])
+SEGMENTS = st.lists(st.tuples(SEPARATORS, NOISE).map("".join), max_size=3).map("".join)
+STARTS = st.sampled_from(["", "", "/", "/x/..", "http://example.com", "x:"])
+TARGETS = st.tuples(STARTS, SEGMENTS, SEPARATORS, PAGES, st.just("") | NOISE, SEGMENTS).map("".join)
+
+
+def authorization(credentials, encoding="utf-8"):
+    return f"Authorization: Basic {b64encode(credentials.encode(encoding)).decode()}"
+
+
+def test_passwords_may_have_any_printable_character(site):
+    site.start(f"lb.backend.web.basic_auth = {json.dumps(USERS)}", **WAITING_AND_STICKY)
+    for user in USERS:
+        assert site.get("/", authorization(user)).status == 200
+        for wrong in (user[:-1], f"{user}\0", f"x{user}", ""):
+            assert site.get("/", authorization(wrong)).status == 401
+    assert site.get("/", authorization(USERS[2], "latin-1")).status == 200
+    assert site.get("/").getheader("WWW-Authenticate") == 'Basic realm="web"'
+
+
+def test_only_the_listed_paths_and_ambiguous_paths_need_the_password(site):
+    site.start(blocks(HAPROXY, "Require a password")[0])
+    for path in (
+        "/",
+        "/administrator",
+        "/x/admin",
+        "/a%2Fb;c",
+        "/100%25",
+        "/a..b",
+        "/?/../admin",
+        "/" + "a" * 9000,
+    ):
+        assert site.get(path).status == 200, path
+    for path in ("/admin", "/Admin/x", "/;a/admin;b", "/;a%2Fb/admin", "/\\admin", "/admin%5cx", "/admin%0a"):
+        assert site.get(path).status == 401, path
+        assert site.get(path, authorization("ann:a long random password")).status == 200
+    for filler in ("/", "/.", "/;", ";", "%3b", "%2f", "\\"):
+        assert site.get(f"/{filler * 4000}%2fadmin").status == 401, filler
+    assert site.get("/x/admin", "SCRIPT_NAME: /x").status == 401
+
+
+def test_a_request_that_waits_is_checked_once_and_before_it_waits(site):
+    port = free_port()
+    text = '[lb.backend.web]\nbasic_auth = "a:b"\nlines = ["http-request del-header Authorization"]'
+    site.start(text, {"web": port}, **WAITING_AND_STICKY)
+    eventually(lambda: "is DOWN" in site.log.read_text())
+    assert site.get("/").status == 401
+    with ThreadPoolExecutor() as pool:
+        pending = pool.submit(site.get, "/", authorization("a:b"))
+        eventually(lambda: "fe=lb:wait" in send_command(site.directory / "a", "show sess", TIMEOUT))
+        site.application(port)
+        assert pending.result().status == 200
+
+
+@pytest.mark.system
+@pytest.mark.needs("nginx")
+@pytest.mark.parametrize("server", ["django", "nginx"])
+def test_no_spelling_reaches_a_protected_page(site, server):
+    port, folder = free_port(), site.directory
+    if server == "django":
+        (folder / "pages.py").write_text(DJANGO)
+        command = [sys.executable, "-m", "gunicorn", "-b", f"{HOST}:{port}", "pages"]
+    else:
+        paths = (f"{name}_temp_path .;" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        (folder / "nginx.conf").write_text(NGINX % (" ".join(paths), f"{HOST}:{port}"))
+        command = ["nginx", "-p", folder, "-c", "nginx.conf", "-e", "stderr"]
+    site.run(command, port, cwd=folder, stderr=subprocess.DEVNULL)
+    text = '[lb.backend.web]\nbasic_auth = "a:b"\nbasic_auth_paths = ["/admin/", "/x/café"]'
+    site.start(text, {"web": port}, **WAITING_AND_STICKY)
+    reaching = set()
+
+    @settings(max_examples=1000, deadline=None)
+    @given(TARGETS)
+    @example("/admin/../x")
+    @example("/x/..%2Fadmin")
+    @example("/admin/%")
+    @example("/" * 3000 + "admin")
+    def check(target):
+        assert site.get(target).body != b"protected"
+        if site.get(target, authorization("a:b")).body == b"protected":
+            reaching.add(target)
+
+    check()
+    assert len(reaching) > 5, "too few spellings reach the page even with the password"

@@ -1,0 +1,143 @@
+"""Routes that lead to a URL, and `basic_auth`: what is rejected, and what stays secret."""
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from gossip.errors import ConfigError
+from gossip.system.original_environment import without_secrets
+from lb.cli.printed_settings import explain_balancer
+from lb.haproxy.files.edit_backup import compare
+from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.basic_auth import MAX_ENTRIES
+from lb.haproxy.render.https import Https, HttpsSettings
+from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.routes import MAX_REDIRECTS, parse_route_table
+from lb.policy.plan import make_plan
+from lb.settings.loader import explained_lb_config
+from lb.site.load import prepare_site
+from tests.support.paths import ROOT
+
+OLD_TEMPLATE = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
+WWW = "a.example=web,www.a.example=https://a.example"
+AUTH, PATHS = "BACKEND_WEB_BASIC_AUTH", "BACKEND_WEB_BASIC_AUTH_PATHS"
+
+
+@pytest.fixture
+def load(tmp_path):
+    def load(template="", **variables):
+        flags = {"config_path": f"{tmp_path}/haproxy.cfg", "master_socket": f"{tmp_path}/m"}
+        if template:
+            (tmp_path / "template").write_text(template)
+            flags["template"] = f"{tmp_path}/template"
+        environ = {f"GOSSIP_LB_{name}": value for name, value in variables.items()}
+        return explained_lb_config(flags, None, environ)
+
+    return load
+
+
+def render(merged):
+    site = prepare_site(merged.config, FileOnDisk(None, None))
+    return site.renderer.render(make_plan([], site.plan).plan)
+
+
+def test_a_url_is_not_a_backend(load):
+    config = load(ROUTES="a.example=web,b.example=HTTPS://München.example:444/x/").config
+    assert config.routes["b.example"] == "https://xn--mnchen-3ya.example:444/x"
+    assert config.backends == tuple(config.render.backend) == ("web",)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        *("ftp://b", "//b", "/b", "https://", "https://*.b", "https://u@b", "https://b:0", "https://b/?c"),
+        *("https://b#c", "https://%[hdr(x)]", "https://b/%[url]", "https://b/a b", "https://b\nc"),
+    ],
+)
+def test_an_invalid_url_is_rejected(url):
+    with pytest.raises(ValueError, match="write"):
+        parse_route_table({"a": url})
+
+
+def test_a_redirect_cannot_replace_a_path():
+    with pytest.raises(ValueError, match="keeps the whole path"):
+        parse_route_table("a/old=https://b/new")
+
+
+@pytest.mark.parametrize(
+    "routes",
+    [
+        *("a=https://A.:443/", "a=http://a/x", "*=https://a", "*.a=https://b.c.a", "a=web,a/x=https://a"),
+        *("a=https://b,b=https://a", "a=https://b,b=web,b/x=https://a", "*=https://a,a/x=web"),
+    ],
+)
+def test_a_redirect_loop_is_rejected(routes):
+    with pytest.raises(ValueError, match="redirects in a loop"):
+        parse_route_table(routes)
+
+
+def test_redirects_that_end_are_accepted_up_to_the_limit():
+    assert parse_route_table("a=https://a/app,a/app=web,*.b=https://b")
+    chain = {f"h{n}": f"https://h{n + 1}" for n in range(MAX_REDIRECTS)}
+    assert parse_route_table(chain)
+    with pytest.raises(ValueError, match="loop"):
+        parse_route_table(chain | {"first": "https://h0"})
+
+
+@pytest.mark.parametrize("lines", [(), ("stats socket /s level user",)])
+def test_only_plain_http_requests_are_looked_up_twice(load, lines):
+    config = load(ROUTES=WWW).config
+    renderer = Renderer(replace(config.render, global_lines=lines, https=Https(HttpsSettings(), "/list")))
+    rules = re.findall(rb"http-request redirect .*", renderer.render(make_plan([], config.plan()).plan))
+    assert [b"!{ ssl_fc }" in rule for rule in rules] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("variables", "message"),
+    [
+        *(({AUTH: text}, "like USER:PASSWORD") for text in ("sesame", "sesame:", ":sesame", "a:sesame\tb")),
+        *(({AUTH: "a:sesame", PATHS: path}, "like /a") for path in ("admin", "/a*", "/a%2Fb", "/a?b")),
+        ({PATHS: "/admin"}, "no effect without basic_auth"),
+        ({AUTH: "a:sesame", "BACKEND_WEB_TCP_LISTEN": ":1"}, "basic_auth needs HTTP"),
+        ({AUTH: "a:sesame", "template": OLD_TEMPLATE}, "basic_auth .* has no effect on the template"),
+        ({AUTH: "a:sesame", "template": f"{OLD_TEMPLATE}# backend.rules\n"}, "no effect on the template"),
+        ({AUTH: "a:sesame", "template": "backend web\n"}, "has no effect on"),
+        *(
+            ({name: "a:sesame"}, "a password needs")
+            for name in ("BASIC_AUTH", "BACKEND_SHOP_BASIC_AUTH", "BACKEND_WEB_BASIC_AUHT")
+        ),
+        ({"ROUTES": WWW, "template": OLD_TEMPLATE}, "use route_lookup"),
+    ],
+)
+def test_a_setting_that_cannot_take_effect_is_rejected_without_the_password(load, variables, message):
+    with pytest.raises(ConfigError, match=message) as caught:
+        render(load(**variables))
+    assert "sesame" not in str(caught.value)
+
+
+def test_the_number_of_users_is_limited():
+    assert BackendSettings(basic_auth=("a:b",) * MAX_ENTRIES)
+    with pytest.raises(ConfigError, match="at most"):
+        BackendSettings(basic_auth=("a:b",) * (MAX_ENTRIES + 1))
+
+
+def test_a_password_is_in_no_output(load):
+    merged = load(**{AUTH: "a:sesame, '#$\"\nb:sesame", PATHS: "/admin,/café"})
+    assert merged.config.backend["web"].basic_auth == ("a:sesame, '#$\"", "b:sesame")
+    printed, content = "\n".join(explain_balancer(merged)), render(merged)
+    assert "# backend.web.basic_auth is set" in printed
+    assert "sesame" not in printed + content.decode()
+    assert "+ acl lb.password ..." in compare(render(load()), content)
+    assert without_secrets({f"GOSSIP_LB_{AUTH}": "a:b", "OWN_BASIC_AUTH": "c"}) == {"OWN_BASIC_AUTH": "c"}
+
+
+def test_failed_requests_are_printed_only_if_gossip_lb_reads_the_log(load):
+    assert b"log-separate-errors" in render(load(START_HAPROXY="yes"))
+    assert b"log-separate-errors" not in render(load())
+
+
+def test_a_macro_cannot_print_an_unsafe_value(load):
+    with pytest.raises(ConfigError, match="may not be printed"):
+        render(load(default_template().replace("backend.balance", "'a\\nb'")))
