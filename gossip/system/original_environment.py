@@ -11,7 +11,7 @@ import os
 HIDDEN_PREFIX = "_GOSSIP_HIDDEN_"
 LAUNCHER_VARIABLE = "_GOSSIP_LAUNCHER"
 """The path of the launcher, if the launcher started this process."""
-UNSHARED_SECRETS = ("_ACME_EAB_KEY", "_BASIC_AUTH")
+UNSHARED_SECRETS = ("GOSSIP_LB_ACME_EAB_KEY", "_BASIC_AUTH")
 """The endings of gossip-lb's variables that children do not get. HAProxy's ``show env`` would print them."""
 
 

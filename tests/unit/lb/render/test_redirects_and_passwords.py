@@ -14,7 +14,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.basic_auth import MAX_ENTRIES
 from lb.haproxy.render.https import Https, HttpsSettings
 from lb.haproxy.render.renderer import Renderer, default_template
-from lb.haproxy.render.routes import MAX_REDIRECTS, parse_route_table
+from lb.haproxy.render.routes import MAX_REDIRECTS, linear_lookup, parse_route_table, parse_routes
 from lb.policy.plan import make_plan
 from lb.settings.loader import explained_lb_config
 from lb.site.load import prepare_site
@@ -141,3 +141,9 @@ def test_failed_requests_are_printed_only_if_gossip_lb_reads_the_log(load):
 def test_a_macro_cannot_print_an_unsafe_value(load):
     with pytest.raises(ConfigError, match="may not be printed"):
         render(load(default_template().replace("backend.balance", "'a\\nb'")))
+
+
+def test_routes_without_a_redirect_need_one_rule_each():
+    first, last = linear_lookup(parse_routes({"a": "web", "*": "api"}, ("web", "api")))
+    assert first.startswith("use_backend web if ")
+    assert last == "use_backend api"
