@@ -10,6 +10,7 @@ A container's health check keeps the `Confirmation` of its first success. Later 
 services, so that an outage of the load balancers or the agent never makes an orchestrator kill applications.
 """
 
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import Struct
@@ -21,7 +22,7 @@ from gossip.deploy.own_hold import OwnHold
 from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
 from gossip.drain.health_query import HEALTH, Severity, decode_health
 from gossip.drain.hold_query import Verdict
-from gossip.drain.holds import UNCHECKED_ID, Kind, holds_in, labels
+from gossip.drain.holds import UNCHECKED_ID, Hold, Kind, Target, holds_in, labels
 from gossip.drain.protocol import version_of
 from gossip.drain.targets import all_targets, endpoints
 from gossip.errors import ConfigError
@@ -82,9 +83,9 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
             await steps.soak(steps.targets)
         except RolloutError as error:
             raise SoakFailedError(str(error)) from None
-    if is_new_container and await _end_unchecked_hold(steps):  # a restarted agent has the hold again
-        raise RolloutError(Result.UNHEALTHY, "the agent has restarted since the check: see its log")
     me = (await steps.own.view()).me
+    if is_new_container and _unchecked_hold(me.tags, steps.targets):
+        raise RolloutError(Result.UNHEALTHY, "the agent has restarted since the check: see its log")
     probes = tuple(
         Probe(*endpoint, steps.checks_of(target), steps.check_headers.get(target, {}))
         for target in steps.targets
@@ -183,16 +184,20 @@ async def _wait_for_services(steps: Steps, deadline: float) -> None:
         unready = [target for target in unready if target not in passed]
 
 
+def _unchecked_hold(tags: Mapping[str, str], targets: Sequence[Target]) -> Hold | None:
+    return next((hold for hold in holds_in(tags) if hold.id == UNCHECKED_ID and hold.overlaps(targets)), None)
+
+
 async def _end_unchecked_hold(steps: Steps) -> bool:
     """End the hold with which a new container has started, and return whether it had that hold."""
-    holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.overlaps(steps.targets)]
-    unchecked = [hold for hold in holds if hold.id == UNCHECKED_ID]
-    if not unchecked:
+    tags = (await steps.own.view()).me.tags
+    unchecked = _unchecked_hold(tags, steps.targets)
+    if unchecked is None:
         return False
     # With --service, the container's other services are admitted without a check.
-    whole_services = [target for target in unchecked[0].targets if not target.endpoint]
+    whole_services = [target for target in unchecked.targets if not target.endpoint]
     # A killed update can leave the drain of a labelled container that had the same address.
-    drains = unchecked if whole_services else [hold for hold in holds if hold.kind is Kind.DRAIN]
+    drains = [unchecked] if whole_services else [hold for hold in holds_in(tags) if hold.kind is Kind.DRAIN]
     await steps.own.publish(None, replacing=drains, targets=[*steps.targets, *whole_services])
     return True
 

@@ -31,7 +31,7 @@ class Soak:
 
     def __init__(self, replacement: Replacement | None = None) -> None:
         self._replacement = replacement
-        self._moves_clients = False
+        self._is_sticky = self._moves_clients = False
         self.totals: dict[str, Counters] = {}  # by backend
         self._latest: dict[tuple[str, str], Counters] = {}
         self._in_flight: dict[str, int] = {}  # by load balancer
@@ -40,6 +40,7 @@ class Soak:
         """Count what has happened since each load balancer's previous report."""
         for balancer, report in reports.items():
             self._in_flight[balancer] = report.requests
+            self._is_sticky |= report.is_sticky
             self._moves_clients |= report.moves_clients
             for backend, counters in report.counters.items():
                 previous = self._latest.get((balancer, backend), counters)
@@ -96,7 +97,7 @@ class Soak:
     def _waits_for_traffic(self) -> bool:
         if self._replacement is None:
             return True
-        if self._moves_clients:
+        if self._is_sticky:
             return self._replacement.is_last
         return not self._replacement.accepted
 

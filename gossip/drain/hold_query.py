@@ -122,7 +122,8 @@ class Report(Struct, frozen=True, omit_defaults=True):
     check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
     fails_requests: bool = False  # with `Verdict.UNHEALTHY`: the server is ejected, although its check passes
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
-    moves_clients: bool = False  # whether the sticky clients of `Replacement.old` are sent to other servers
+    is_sticky: bool = False  # whether `Replacement.old` has a sticky cookie
+    moves_clients: bool = False  # whether that container has active clients, which now go to other servers
 
 
 Message = TypeVar("Message", HoldRequest, Report)

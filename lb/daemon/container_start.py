@@ -68,27 +68,27 @@ class ContainerStart:
         return tuple(verified)
 
     async def _trusted_endpoints(self, agent: Agent, previous: Collection[Registration]) -> set[Endpoint]:
-        if advertised := await self._wait_for_agents(agent):
-            return advertised
+        if members := await self._wait_for_agents(agent):
+            return _advertised(members)
         accepting = await find_accepting((each.address for each in previous), limit=len(previous))
-        if advertised := await self._wait_for_agents(agent):
-            return advertised
+        if members := await self._wait_for_agents(agent):
+            return _advertised(members)
         listening = {each.endpoint for each in previous if each.address in accepting}
         if listening:
             extra = {"servers": len(listening), "do": "check the agents' seeds, key and label"}
             log.warning("no agent advertises a server: using the previous servers", extra=extra)
         return listening
 
-    async def _wait_for_agents(self, agent: Agent) -> set[Endpoint]:
-        """Return the advertised endpoints as soon as there are any, or none after `JOIN_TIMEOUT`."""
+    async def _wait_for_agents(self, agent: Agent) -> list[MemberState]:
+        """Return the live members with servers as soon as there are any, or none after `JOIN_TIMEOUT`."""
         config, node = self._controller.policy.config, agent.driver.node
         with trio.move_on_after(JOIN_TIMEOUT):
             while True:
                 members = (read_member(fact_of(each), each.changed_at, config) for each in node.members())
-                if advertised := _advertised(members):
-                    return advertised
+                if found := [each for each in members if each.is_present and each.registrations]:
+                    return found
                 await trio.sleep(JOIN_POLL_INTERVAL)
-        return set()
+        return []
 
     async def follow(self) -> None:
         """End each server's maintenance when an agent advertises it, or HAProxy no longer has its address."""

@@ -10,7 +10,6 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gossip.drain import protocol
-from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.hold_query import (
     MAX_BACKENDS,
     MAX_REASON,
@@ -34,7 +33,7 @@ from lb.queries.backend_hosts import Snapshot
 from lb.queries.drain_progress import DrainProgress
 from lb.queries.leaves import RELEASE_TIME
 from lb.queries.release_history import OldFault
-from lb.queries.replacement import baseline, named_servers
+from lb.queries.replacement import Baseline, baseline, named_servers
 from lb.queries.seen_deploys import SeenDeploy, SeenDeploys
 from lb.queries.turn_report import cancel_report, rejection, turn_report
 
@@ -149,7 +148,7 @@ class HoldInquiry:
         self.member = member
         self.progress = DrainProgress()
         self.outdated: Sequence[Server] = ()  # see `lb.queries.replacement`
-        self._baselines: dict[str, Attempts] = {}  # of the outdated servers, by backend
+        self._baselines: dict[str, Baseline] = {}  # of the outdated servers, by backend
         self._policy = policy
         self._seen = seen
         self._is_legacy = is_legacy
@@ -206,7 +205,7 @@ class HoldInquiry:
         counts = self._counts.setdefault(backend, ResponseCounts())
         if deploy is None:
             counters = counts.count(backend, own, "", snapshot, self.outdated)
-            return replace(counters, before=self._baselines.get(backend, NO_ATTEMPTS))
+            return replace(counters, before=self._baselines.get(backend, Baseline()).attempts)
         snapshot.history.note_installation((backend, self.member))
         counters = counts.count(backend, own, deploy.hold.release, snapshot)
         return replace(counters, before=snapshot.history.before((backend, self.member)))
@@ -263,7 +262,8 @@ class HoldInquiry:
         accepted = [each.full_name for each in named_servers(step.accepted, member, snapshot)]
         report = self._use_report(subject, None, views, snapshot, accepted)
         self.outdated = sticky if report.verdict is Verdict.YES else ()
-        return replace(report, moves_clients=bool(sticky))
+        has_clients = any(each.has_clients for each in self._baselines.values())
+        return replace(report, is_sticky=bool(sticky), moves_clients=has_clients)
 
     def _use_report(
         self,

@@ -6,6 +6,7 @@ itself if the new container fails, leaves or stops sending queries. This module 
 """
 
 from collections.abc import Collection, Iterable
+from typing import NamedTuple
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.holds import Target
@@ -29,11 +30,17 @@ def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapsho
     return list(filter(is_named, snapshot.decisions.plan.servers)) if names else []
 
 
-def baseline(outdated: Iterable[Server], snapshot: Snapshot) -> Attempts:
-    """Return how the `outdated` servers have served their clients, or no attempts if they have no clients."""
+class Baseline(NamedTuple):
+    """How outdated servers have served before their clients were moved."""
+
+    attempts: Attempts = NO_ATTEMPTS
+    has_clients: bool = False
+
+
+def baseline(outdated: Iterable[Server], snapshot: Snapshot) -> Baseline:
+    """Return the baseline of the `outdated` servers of one backend."""
     rates, names = snapshot.error_rates, [server.full_name for server in outdated]
     recent = sum((rates.recent(name, snapshot.now, BASELINE_WINDOW).attempts for name in names), NO_ATTEMPTS)
-    if recent.failed or not recent.total:
-        return recent
     # On a quiet site, the recent attempts are too few to show that a release is worse.
-    return sum((rates.total(name).attempts for name in names), NO_ATTEMPTS)
+    whole_past = sum((rates.total(name).attempts for name in names), NO_ATTEMPTS)
+    return Baseline(recent if recent.failed else whole_past, has_clients=recent.total > 0)

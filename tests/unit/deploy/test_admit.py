@@ -67,15 +67,15 @@ def soak_time(step, counters_at, **fields):
 
 
 @pytest.mark.parametrize(
-    ("counters_at", "is_sticky", "waiting"),
+    ("counters_at", "fields", "waiting"),
     [
-        (lambda time: Counters(peer_responses=time), False, [FIRST]),
-        (lambda _: Counters(before=Attempts(5)), True, [LAST]),
-        (lambda _: Counters(), True, []),
+        (lambda time: Counters(peer_responses=time), {}, [FIRST]),
+        (lambda _: Counters(before=Attempts(5)), {"is_sticky": True, "moves_clients": True}, [LAST]),
+        (lambda _: Counters(before=Attempts(5)), {"is_sticky": True}, []),
     ],
 )
-def test_update_waits_for_traffic_at_most_once(counters_at, is_sticky, waiting):
-    times = {step: soak_time(step, counters_at, moves_clients=is_sticky) for step in (FIRST, SECOND, LAST)}
+def test_update_waits_for_traffic_at_most_once(counters_at, fields, waiting):
+    times = {step: soak_time(step, counters_at, **fields) for step in (FIRST, SECOND, LAST)}
     assert [step for step, time in times.items() if time > MAX_EXTENSION] == waiting
 
 

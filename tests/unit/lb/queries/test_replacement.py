@@ -33,7 +33,7 @@ def sticky():
 
 def test_old_container_without_sticky_clients_keeps_serving_as_a_peer():
     balancer = Balancer(4)
-    assert not soak(balancer).moves_clients
+    assert not soak(balancer).is_sticky
     for name in "abcd":
         balancer.serve(name, 10, errors=name == "c")
     assert soak(balancer).counters["web"].peer_responses >= 20
@@ -42,7 +42,7 @@ def test_old_container_without_sticky_clients_keeps_serving_as_a_peer():
 
 def test_release_is_judged_as_a_whole_beside_the_other_old_containers(sticky):
     sticky.serve("a", 30)
-    assert soak(sticky).moves_clients
+    assert soak(sticky).is_sticky
     for name in "abcd":
         sticky.serve(name, 10, errors=4 * (name == "c"))
     report = sticky.ask("d", Question.USE, replacement=STEP)
@@ -73,13 +73,14 @@ def test_old_container_returns_when_its_replacement_is_lost(sticky, event):
 
 
 @pytest.mark.parametrize(
-    ("recent", "expected"), [((0, 0), Attempts()), ((8, 0), Attempts(108)), ((8, 2), Attempts(8, 2))]
+    ("recent", "expected"), [((0, 0), Attempts(100)), ((8, 0), Attempts(108)), ((8, 2), Attempts(8, 2))]
 )
 def test_baseline_shows_a_recent_fault_and_otherwise_the_whole_past(sticky, recent, expected):
     sticky.serve("a", 100)
     sticky.wait(BASELINE_WINDOW)
     sticky.serve("a", *recent)
-    assert soak(sticky).counters["web"].before == expected
+    report = soak(sticky)
+    assert (report.counters["web"].before, report.moves_clients) == (expected, any(recent))
 
 
 def test_labelled_container_is_named_by_its_endpoint():
