@@ -57,8 +57,7 @@ end
 -- Return true once is_over does, or once has_server has for delay_ms and it is this request's turn.
 -- Servers that keep up need no turns. requests_at_servers shows that. At the deadline, any server will do.
 local function wait(txn, backend, deadline, delay_ms, is_over, has_server, requests_at_servers)
-    local counted_in, release_at
-    local earliest = 0
+    local counted_in, release_at, earliest = nil, nil, 0
     while now_ms() < deadline do
         if counted_in ~= current_second() then
             counted_in = second
@@ -167,8 +166,8 @@ local function wait_in_backend(txn, timeout_ms)
     end
 end
 
--- side is "req" or "res".
-local function remove_last_header(txn, side, name)
+local function remove_last_header(txn, name, side)
+    side = side or "req"
     local values = txn.http[side .. "_get_headers"](txn.http)[name:lower()] or {} -- numbered from 0
     txn.http[side .. "_del_header"](txn.http, name)
     for index = 0, #values - 1 do
@@ -179,9 +178,7 @@ end
 core.register_action("gossip_reject_if_full", { "http-req" }, reject_if_full)
 core.register_action("gossip_wait_in_listener", { "http-req" }, wait_in_listener, 1)
 core.register_action("gossip_wait_for_server", { "http-req" }, wait_in_backend, 1)
-core.register_action("gossip_remove_last_header", { "http-req" }, function(txn, name)
-    remove_last_header(txn, "req", name)
-end, 1)
+core.register_action("gossip_remove_last_header", { "http-req" }, remove_last_header, 1)
 core.register_action("gossip_remove_last_cookie", { "http-res" }, function(txn)
-    remove_last_header(txn, "res", "Set-Cookie")
+    remove_last_header(txn, "Set-Cookie", "res")
 end)

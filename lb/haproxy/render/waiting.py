@@ -38,11 +38,10 @@ DEFAULTS_LINES = (".if !version_atleast(3.0)", "option abortonclose", ".endif")
 NO_WAIT_LINES = (DEFAULTS_LINES[0], "no option abortonclose", ".endif")
 NEEDS_RESPONSE = "{ req.hdr(upgrade) -m found } || { req.hdr(expect) -m found }"
 """The clients that send their data only after a first response, such as a WebSocket's."""
-_ID_HEADER = "X-Gossip-Wait"
-_ERROR_HEADER = "X-Gossip-Error"
+_ID_HEADER, _ERROR_HEADER = "X-Gossip-Wait", "X-Gossip-Error"
 _ERRORS = ("502", "503", "504")
-_IDEMPOTENT = "{ method GET HEAD OPTIONS PUT DELETE TRACE }"
-_TEMPLATE_RETRY_RULE = ("http-request", "disable-l7-retry", "unless", "idempotent")
+_IDEMPOTENT = "method GET HEAD OPTIONS PUT DELETE TRACE"
+_TEMPLATE_RETRY_RULE = "http-request disable-l7-retry unless idempotent"
 _IS_CACHEABLE = (
     "{ status 200 203 204 206 300 301 404 405 410 414 501 } { res.hdr(cache-control) -m sub max public } "
     "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
@@ -54,7 +53,7 @@ _SERVER_CHOICE = ("balance", "use-server", "stick", "default-server", "server", 
 _SECOND_PASS_LINES = (*_SERVER_CHOICE, "tcp-request", "tcp-response", "force-persist", "ignore-persist")
 _CLIENT_STATE = re.compile(
     r"\bvar\((?:txn|req|sess)\.|\bssl_(?:fc|c_)|send-proxy-v2-ssl|proxy-v2-options|capture\.req|%ID\b"
-    r"|\bunique-id|\bcache-store|\bsc\d?[_-]|\b(?:fe|so)_(?:name|id)\b"
+    r"|\bunique-id|\bcache-store|\bsc\d?_|\bsc-(?:inc|set|add)|\b(?:fe|so)_(?:name|id)\b"
 )
 """Matches what only the first pass knows."""
 _SERVER_STATE = re.compile(r"%(?:\{[^}]*\})?s[ip]?\b|\bsrv_(?:name|id)\b|\bbc_")
@@ -66,8 +65,7 @@ _COUNTER = re.compile(r"track-sc\(?(\d+)")
 _BLOCKING_LINES = (
     *(("option", name) for name in ("allbackups", "originalto", "forwarded")),
     *(("http-request", name) for name in ("set-timeout", "set-dst", "set-dst-port")),
-    ("redirect",),
-    ("tcp-request", "content"),
+    *(("redirect",), ("tcp-request", "content")),
 )
 _BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source", "crt"))
 """With ``crt``, the listener would let any local process use HAProxy's client certificate."""
@@ -100,7 +98,7 @@ class _Listener(Struct, frozen=True):
     socket: str
     backlog: int
     counter: str  # the number of a stick counter that the operator does not use
-    limits_rule: str
+    frontends: Sequence[Proxy]  # those that can send requests to the backend
 
 
 def plan_waiting(
@@ -122,15 +120,17 @@ def plan_waiting(
             routes = proxy.find("use_backend") or proxy.find("default_backend")
             found[name] = Waiting(() if routes or proxy.find("option", "abortonclose") else NO_WAIT_LINES)
             continue
-        frontends = [each for each in all_frontends if _can_route(each.section, name)]
-        counters, limits_rule = _counter_rules([*frontends, proxy]), _limits_rule(frontends)
+        frontends = [each for each in all_frontends if _can_route(each, name)]
+        counters = _counter_rules([*frontends, proxy])
         free_counters = [counter for counter in "210" if counter not in counters]
         blocker = counted.get(name) or next(_blockers(proxy, frontends), None)
         if blocker or not free_counters:
-            found[name] = _wait_in_backend(proxy, milliseconds, limits_rule, blocker or counters["2"])
+            found[name] = _wait_in_backend(
+                proxy, milliseconds, _limits_rule(frontends), blocker or counters["2"]
+            )
             continue
         socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
-        listener = _Listener(milliseconds, socket, backlog, free_counters[0], limits_rule)
+        listener = _Listener(milliseconds, socket, backlog, free_counters[0], frontends)
         found[name] = _wait_in_listener(proxy, listener)
     return found
 
@@ -164,12 +164,10 @@ def frontend_rules(longest_wait: float, timeout_client: str) -> tuple[str, ...]:
     return ".if version_atleast(2.9)", rule, ".endif"
 
 
-def _can_route(frontend: Section, backend: str) -> bool:
+def _can_route(frontend: Proxy, backend: str) -> bool:
     """Return whether `frontend` may send requests to `backend`."""
-    rules = (line.words for line in frontend.lines if line.words[0] in ("use_backend", "default_backend"))
-    targets = [unquoted(word) for words in rules for word in words[1:2]]
-    if frontend.keyword == "listen":
-        targets.append(frontend.name)
+    rules = (line.words for line in frontend.effective_lines if line.words[0].endswith("_backend"))
+    targets = [frontend.section.name, *(unquoted(word) for words in rules for word in words[1:2])]
     return any(target == backend or "%" in target for target in targets)
 
 
@@ -240,7 +238,6 @@ def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
         "send-proxy-v2 proxy-v2-options unique-id",
         *(["proto h2"] if ("proto", "h2") in pairwise(proxy.default_options) else ()),
     )
-    cookie = proxy.find("cookie")
     lines = (
         *_options(proxy),
         " ".join(server),
@@ -250,7 +247,7 @@ def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
         f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {_HAS_WAITED}",
         *(f"http-response deny deny_status {n} if {{ var(txn.lb_error) -m str {n} }}" for n in _ERRORS),
         f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",
-        *(_cookie_rules(proxy, cookie) if cookie and "insert" in cookie.words else ()),
+        *(_cookie_rules(proxy, line) if (line := proxy.find("cookie")) and "insert" in line.words else ()),
         *_response_rules(proxy),
     )
     return Waiting(lines, tuple(_listener_lines(proxy, listener)))
@@ -280,7 +277,7 @@ def _request_rules(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     yield f"http-request set-header {_ID_HEADER} %[uuid],{server} if {_WILL_WAIT}"
     # Unread data hides a closed connection from the listener. This entry lasts as long as the first pass.
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
-    if _second_pass_retries(proxy):
+    if _second_pass_retries(proxy, listener):
         yield f"http-request disable-l7-retry if {_WILL_WAIT}"
 
 
@@ -288,24 +285,32 @@ def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
-    yield f"{listener.limits_rule} if {is_backend}"
+    yield f"{_limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
-    exception = " !{ var(txn.lb_untried) -m found }" if _second_pass_retries(proxy) else ""
+    exception = " !{ var(txn.lb_untried) -m found }" if _second_pass_retries(proxy, listener) else ""
     yield f"http-request disable-l7-retry if {is_backend}{exception}"
-    if proxy.find(*_TEMPLATE_RETRY_RULE):  # a managed block has its rule above the lines for waiting
-        yield f"http-request disable-l7-retry if {is_backend} !{_IDEMPOTENT}"
+    if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # a managed block's rule runs in both passes
+        yield f"http-request disable-l7-retry if {is_backend} !{{ {_IDEMPOTENT} }}"
     retry_on = proxy.find("retry-on")
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
         # The first pass would retry a 503, and so wait again.
         yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({_ERROR_HEADER}) 503 }}"
-    if cookie := proxy.find("cookie"):
-        yield f"{_cookie_restoring_rule(cookie)} {is_backend} {{ var(txn.lb_sticky) -m found }}"
+    # Restore what the first pass has removed from the sticky cookie.
+    cookie, server = _cookie_name(proxy), "%[var(txn.lb_sticky)]"
+    is_sticky = f"{is_backend} {{ var(txn.lb_sticky) -m found }}"
+    if (line := proxy.find("cookie")) and "prefix" in line.words:
+        before_value = f"^((.*; *)?{re.escape(cookie)}=)"
+        yield rf"http-request replace-header Cookie '{before_value}(.*)' '\1{server}~\3' if {is_sticky}"
+    elif cookie:
+        is_missing = f"!{{ req.cook({cookie}) -m found }}"
+        yield f"http-request add-header Cookie {cookie}={server} if {is_sticky} {is_missing}"
 
 
-def _second_pass_retries(proxy: Proxy) -> bool:
+def _second_pass_retries(proxy: Proxy, listener: _Listener) -> bool:
     """Return whether the second pass knows which requests may run twice. It skips the operator's rules."""
-    rules = {line.words for line in proxy.effective_lines if "disable-l7-retry" in line.words}
-    return rules <= {_TEMPLATE_RETRY_RULE} and not proxy.find("use_backend")
+    lines = (" ".join(line.words) for each in (proxy, *listener.frontends) for line in each.effective_lines)
+    rules = {line for line in lines if "disable-l7-retry" in line or line.startswith("acl idempotent ")}
+    return rules <= {_TEMPLATE_RETRY_RULE, f"acl idempotent {_IDEMPOTENT}"} and not proxy.find("use_backend")
 
 
 def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
@@ -320,15 +325,7 @@ def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
 
 
 def _cookie_name(proxy: Proxy) -> str:
-    return unquoted(line.words[1]) if (line := proxy.find("cookie")) else ""
-
-
-def _cookie_restoring_rule(cookie: Line) -> str:
-    """Return the start of the rule that restores what the first pass has removed from the sticky cookie."""
-    name, server = unquoted(cookie.words[1]), "%[var(txn.lb_sticky)]"
-    if "prefix" in cookie.words:
-        return rf"http-request replace-header Cookie '^((.*; *)?{re.escape(name)}=)(.*)' '\1{server}~\3' if"
-    return f"http-request add-header Cookie {name}={server} if !{{ req.cook({name}) -m found }}"
+    return unquoted("".join(line.words[1:2])) if (line := proxy.find("cookie")) else ""
 
 
 def _cookie_rules(proxy: Proxy, cookie: Line) -> Iterator[str]:
@@ -336,7 +333,7 @@ def _cookie_rules(proxy: Proxy, cookie: Line) -> Iterator[str]:
 
     Unless the first pass ignores persistence, it expires that cookie, because the backup server has none.
     """
-    name = unquoted(cookie.words[1])
+    name = _cookie_name(proxy)
     if not proxy.has_option("persist") and not proxy.find("force-persist"):
         # A draining server still serves its sticky clients, and shows in ``connslots``.
         yield f"ignore-persist if {HAS_NO_SERVER} {{ connslots 0:{LISTENER_SLOTS + 1} }}"

@@ -7,6 +7,8 @@ import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
+from lb.haproxy.render.routes import parse_routes
+
 DOCS = Path(__file__).parents[4] / "docs"
 
 
@@ -91,6 +93,14 @@ RECIPES = {
     ),
     "retry_non_idempotent": Recipe(settings=(("retry_non_idempotent", True),)),
     "maintenance": Recipe(backend_settings=(("maintenance", True),), is_alone=True),
+    "password": Recipe(backend_settings=(("basic_auth", ("a:b",)),), curl=("-ua:b",), subject="password"),
+    "missing-password": Recipe(
+        backend_settings=(("basic_auth", ("a:b",)), ("basic_auth_paths", ("/odd", "/users"))),
+        subject="password",
+    ),
+    "redirect-route": Recipe(
+        settings=(("routes", parse_routes({"site.test/odd": "https://new.test"}, ["web"])),)
+    ),
     "cookie-indirect": _cookie("insert indirect nocache"),
     "cookie-insert": _cookie("insert"),
     "cookie-postonly": _cookie("insert indirect postonly"),
@@ -113,7 +123,8 @@ RECIPES = {
     "name-header": _in_backend("http-send-name-header X-Name"),
     "request-id": Recipe(frontend=("unique-id-format %[path]", "unique-id-header X-Request")),
     "retry-all": _in_backend("retry-on all-retryable-errors"),
-    "no-retry": _in_backend("http-request disable-l7-retry if { path_end /close }"),
+    "frontend-no-retry": Recipe(frontend=("http-request disable-l7-retry",)),
+    "no-retry": _in_backend("http-request disable-l7-retry if { path_end /close } || { path_end /busy }"),
     "counter-0": _in_backend(*_counting(0), subject="table"),
     "counter-2": _in_backend(*_counting(2), subject="table"),
     "frontend-counter-2": Recipe(frontend=_counting(2), subject="table"),

@@ -35,7 +35,7 @@ RENDERED = {
     "health_check": ({}, "/ready", "httpchk GET /ready"),
     "health_check_interval": ({}, "1234ms", "inter 1234ms"),
     "error_page_503": ({}, "503.html", "Sorry"),
-    "wait_for_server": ({}, "17s", "timeout queue"),
+    "wait_for_server": ({}, "17s", "gossip_wait_in_listener 17000"),
     "proxy_protocol_from": ({}, ("192.0.2.0/24",), "src 192.0.2.0/24"),
     "trusted_proxies": (HTTPS, ("192.0.2.0/24",), "src 192.0.2.0/24"),
     "backends": ({}, ("web", "api"), "backend api"),

@@ -100,6 +100,7 @@ def test_other_lines_leave_the_listener_in_place(lines):
         ("no option abortonclose", "abortonclose\n    server"),
         *((f"default-server {option} 9", "mark-down") for option in ("inter", "downinter", "fall", "rise")),
         ("http-request disable-l7-retry", "lb_untried"),
+        ("acl idempotent method GET", "lb_untried"),
         ("use_backend other", "lb_untried"),
         ("use_backend other", "reject_if_full"),
         ("http-request track-sc2 src", "track-sc2 req."),
@@ -149,6 +150,14 @@ def test_persistence_that_the_operator_forces_is_not_ignored(line):
 @pytest.mark.parametrize("lines", ["cookie A insert", "option allbackups"])
 def test_own_rules_are_not_taken_for_a_fallback_of_the_operator(lines):
     assert not list(state_fetches(parse_config(with_lines(lines).render(plan("a"))).sections))
+
+
+def test_second_pass_does_not_retry_if_a_frontend_may_forbid_it():
+    assert b"lb_untried" not in with_lines(frontend="http-request disable-l7-retry").render(plan("a"))
+
+
+def test_cookie_line_without_a_name_is_left_for_haproxy_to_reject():
+    assert waits(with_lines("cookie").render(plan("a")))
 
 
 def test_check_timing_of_the_operator_is_named():
