@@ -82,7 +82,7 @@ def test_key_file_with_other_content_is_rejected_without_showing_it(host, conten
 
 
 def test_site_without_a_public_host_name_gets_a_warning(host):
-    (warning,) = warnings_of(host, "shop.internal")
+    (warning,) = warnings_of(host, "localhost")
     assert warning.startswith("acme_email orders nothing")
 
 

@@ -231,10 +231,10 @@ def test_expired_certificate_and_second_account_are_warnings(host):
 
 @pytest.mark.parametrize("has_public_host", [True, False])
 def test_automatic_certificates_cover_only_public_host_names(host, has_public_host):
-    routes = {"shop.internal": "web", **({SHOP: "web"} if has_public_host else {})}
+    routes = {"localhost": "web", **({SHOP: "web"} if has_public_host else {})}
     ordered = [
         Finding(f"certificates are ordered from {AUTHORITY}", notes=(SHOP,)),
-        Finding("no certificate covers shop.internal", is_warning=True),
+        Finding("no certificate covers localhost", is_warning=True),
     ]
     nothing = Finding(
         f"{host.directory}/.lb.acme has no certificate yet, so only HTTP is served", is_warning=True
