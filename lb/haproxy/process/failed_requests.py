@@ -64,9 +64,10 @@ class FailedRequests:
 
 
 def _reason(state: str, server: str, status: str) -> str | None:
-    if (
-        status == "101" or state[0] in "-Cc"
-    ):  # the end of a WebSocket, the server's own error, or the client's
+    is_websocket = status == "101"
+    has_ended_normally = state.startswith("-")  # any error is the application's own
+    has_client_given_up = state.startswith(("C", "c"))
+    if is_websocket or has_ended_normally or has_client_given_up:
         return None
     keys = (state, server, status), (state, server), (state,)
     other = f"HAProxy ended the request in the termination state {state}" if status[0] == "5" else None
