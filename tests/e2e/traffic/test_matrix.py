@@ -20,7 +20,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 
-CELLS = ["cut-all-2s-2.6", "pause-one-8s-2.6", "dead-agent-all-8s-2.6"]
+CELLS = ["cut-all-2s-2.6", "cut-one-6s-2.6", "pause-one-8s-2.6", "dead-agent-all-8s-2.6"]
 
 
 def test_short_faults_fail_no_patient_client(tmp_path):
@@ -30,6 +30,7 @@ def test_short_faults_fail_no_patient_client(tmp_path):
     for cell in select(CELLS):
         result = Result.load(tmp_path, cell)
         assert result, done.stderr
+        assert result.moved(Contender.OURS) == 0, done.stdout
         for contender in (Contender.OURS, Contender.PLAIN):
             # Retrying clients wait for only 2 s, so their losses depend on the machine's speed.
             assert set(result.reasons(contender)) <= {Client.RETRYING}, done.stdout

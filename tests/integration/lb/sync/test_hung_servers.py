@@ -4,6 +4,7 @@ import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from math import inf
 from random import Random
 
 import pytest
@@ -11,8 +12,9 @@ import trio
 
 from lb.demo.http import make_response
 from lb.demo.load import Load, LoadTarget
+from lb.policy.traffic import hung
 from lb.policy.traffic.hung import POLL_INTERVAL
-from lb.policy.view import ServerName
+from lb.policy.view import ServerName, Traffic
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
@@ -74,6 +76,22 @@ async def test_new_requests_avoid_a_hung_host_until_it_recovers(
             frozen.close()  # connections are now refused, which counts as a response
             await eventually_async(lambda: len(logged()) == 2)
             assert logged()[1] == "silent server answers again"
+
+
+async def test_hung_host_with_sticky_clients_is_drained_before_it_goes_into_maintenance(
+    site: HAProxySite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settings = {"backend": {"web": {"sticky_cookie": "SRV"}}}
+    monkeypatch.setattr(hung, "SESSION_TIME", inf)
+    with socket.create_server((HOST, 0)) as frozen:
+        async with with_unresponsive_server(site, frozen.getsockname()[1], **settings) as (scene, _):
+            scene.crash("silent")
+            for traffic in Traffic.DRAINED, Traffic.MAINTENANCE:
+                async for attempt in Retry():
+                    with attempt:
+                        assert (await scene.haproxy.observer.view()).servers[SILENT].traffic is traffic
+                assert scene.balancer._core.controller.policy.sticky_backends == {"web"}
+                monkeypatch.setattr(hung, "SESSION_TIME", 0.0)
 
 
 @pytest.mark.parametrize("is_down", [False, True], ids=["UP", "DOWN"])

@@ -3,9 +3,11 @@
 import math
 
 import pytest
+from msgspec.structs import replace
 
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
+from lb.policy.rotation import Cause, ReportedCauses
 from lb.policy.rules import CONFIRMATION_TIME, STALE_CHECK_TIME
 from lb.policy.server_set import SLOW_POLL_INTERVAL, WARN_AFTER
 from lb.policy.tracked_server import MemberObservation
@@ -263,6 +265,13 @@ def test_vanished_host_stays_longer_only_in_a_backend_with_sticky_clients(sticky
     assert len(lb.swaps) == early_swaps
     lb.advance(1.1)
     assert lb.changed == [["web-1"]]
+
+
+@pytest.mark.parametrize("cause", [Cause.STALLED, Cause.UNRESPONSIVE])
+def test_hung_server_counts_as_down_although_it_passes_its_check(cause):
+    key = "web-1", "web", ""
+    inputs = replace(Balancer("web-1").inputs, reported=ReportedCauses({cause: {key: None}}))
+    assert inputs.health(key) is Health.DOWN
 
 
 def test_sticky_clients_do_not_delay_the_removal_of_a_server_that_refuses_connections():
