@@ -107,7 +107,8 @@ class DrainQueries:
             member = self._policy.snapshot.members.get(entry.inquiry.member)
             if member is None or member.status is not MemberStatus.ALIVE:
                 continue
-            if member.tags_digest == entry.request.tags:  # otherwise the replacement may have been drained
+            request = entry.request
+            if member.tags_digest == request.tags:  # otherwise the replacement may have been drained
                 found.update(server.key for server in entry.inquiry.outdated)
         return found
 

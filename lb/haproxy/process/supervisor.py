@@ -91,6 +91,7 @@ class Supervisor:
         self._alerting = False
         self._log_levels = LogLevels()
         self._failed_requests = FailedRequests()
+        self._has_failed_requests = trio.Event()
         self.is_adopted = False
         self.starts = 0
 
@@ -287,11 +288,14 @@ class Supervisor:
 
     async def _end_log_periods(self) -> None:
         while True:
+            await self._has_failed_requests.wait()
             await trio.sleep(PERIOD)
+            self._has_failed_requests = trio.Event()
             self._failed_requests.end_period()
 
     def _log_line(self, line: str, master: int) -> None:
         if self._failed_requests.handle(line):
+            self._has_failed_requests.set()
             return
         is_alert = line.startswith("[ALERT]")
         haproxy_log.log(self._log_levels.level_of(line), "%s", line)
