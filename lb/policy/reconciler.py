@@ -244,6 +244,9 @@ class Reconciler:
         held = {server: holds[server.key] for server in self.plan.select(holds.keys() & self.draining.keys())}
         leaving = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.LEAVING})
         outdated = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.OUTDATED})
+        # A drain would let sticky clients back to the stopping application, although they could wait.
+        just_left = self.plan.select(self._servers.just_left(now))
+        leaving |= {server for server in just_left if server.backend in self.config.waits}
         return HeldServers(
             outdated.union(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
