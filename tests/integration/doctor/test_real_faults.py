@@ -127,21 +127,29 @@ def test_finds_own_loopback_address_advertised_to_remote_peers(net):
     assert "address" in {found["check"] for found in findings(two)}
 
 
+def wait_for_rejected_join(agent: NamespacedAgent, seed: NamespacedAgent) -> None:
+    """Wait until the only findings of `agent` are the seed's key and the failed join."""
+
+    def found() -> list[tuple[str, str]]:
+        return [(each["check"], each["peer"]) for each in findings(agent)]
+
+    eventually(lambda: found() == [("key", seed.host), ("seed", "")], 40, lambda: str(found()))
+
+
 def test_finds_mismatched_keys(net):
     one = net.start("n1", "-profile=local", f"-encrypt={KEYS[0]}")
     two = net.start(
         "n2", "-profile=local", f"-encrypt={KEYS[1]}", f"-retry-join={one.host}", "-retry-interval=1s"
     )
     assert only_finding(one) == ("key", two.host, f"{two.host} -> n1")
-    check, peer, _ = only_finding(two)
-    assert (check, peer) == ("key", one.host)
+    wait_for_rejected_join(two, one)
 
 
 def test_finds_peer_without_a_key(net):
     one = net.start("n1", "-profile=local", f"-encrypt={KEYS[0]}")
     two = net.start("n2", "-profile=local", f"-retry-join={one.host}", "-retry-interval=1s")
     assert only_finding(one)[:2] == ("key", two.host)
-    assert only_finding(two)[:2] == ("key", one.host)
+    wait_for_rejected_join(two, one)
 
 
 def test_finds_duplicate_node_name(net):
