@@ -130,10 +130,10 @@ def test_finds_own_loopback_address_advertised_to_remote_peers(net):
 def wait_for_rejected_join(agent: NamespacedAgent, seed: NamespacedAgent) -> None:
     """Wait until the only findings of `agent` are the seed's key and the failed join."""
 
-    def found() -> list[tuple[str, str]]:
+    def found():
         return [(each["check"], each["peer"]) for each in findings(agent)]
 
-    eventually(lambda: found() == [("key", seed.host), ("seed", "")], 40, lambda: str(found()))
+    eventually(lambda: found() == [("key", seed.host), ("seed", None)], 40, lambda: str(found()))
 
 
 def test_finds_mismatched_keys(net):
