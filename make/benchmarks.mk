@@ -1,16 +1,13 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-guard bench-accept bench-data-path matrix papers mutants
+.PHONY: bench bench-guard bench-data-path matrix papers mutants
 
-bench bench-guard bench-accept: $(VENV)/ready peers
+bench bench-guard: $(VENV)/ready peers
 bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (30 min, idle machine)
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
-bench-guard:  ## fail if a ratio to Serf got worse than the committed baseline (90 s, idle machine)
+bench-guard:  ## fail if a time or a cost is worse than the last release's (3 min, idle machine)
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
-
-bench-accept:  ## make today's ratios the baseline
-	$(BIN)/python -m benchmarks.comparison bench-guard --accept $(ARGS)
 
 bench-data-path: $(VENV)/ready peers  ## HAProxy's CPU time per request, beside a minimal haproxy.cfg (3 min, idle machine)
 	@command -v h2load >/dev/null || $(UNPACK) nghttp2-client

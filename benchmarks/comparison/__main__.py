@@ -19,7 +19,8 @@ from multiprocessing.pool import ThreadPool
 from pathlib import Path
 from types import FrameType
 
-from benchmarks.comparison import baseline, page
+from benchmarks import release
+from benchmarks.comparison import guard, page
 from benchmarks.comparison.cluster import MAX_AGENTS, TrialFailedError
 from benchmarks.comparison.contender import OURS, SERF, Contender
 from benchmarks.comparison.namespace import isolating_command
@@ -111,7 +112,6 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("plan", nargs="?", default="bench", choices=PLANS, help="a make target [bench]")
     parser.add_argument("--only", help=f"repeat only some trials, such as {','.join(PLANS['bench'])}")
     parser.add_argument("--kept", action="store_true", help="use the stored results, and measure nothing")
-    parser.add_argument("--accept", action="store_true", help="bench-guard: save the ratios as the baseline")
     parser.add_argument("--agents", type=int, help="experiment with another cluster size")
     parser.add_argument("--against", help="experiment with another `gossip` program in place of Serf")
     parser.add_argument("--minutes", type=float, default=MINUTES, help=f"the time limit [{MINUTES:g}]")
@@ -121,8 +121,6 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         raise ConfigError(f"--agents must be from {MIN_AGENTS} to {MAX_AGENTS}, not {options.agents}")
     if not options.minutes > 0:
         raise ConfigError(f"--minutes must be more than 0, not {options.minutes:g}")
-    if options.accept and (options.plan != "bench-guard" or options.is_experiment):
-        raise ConfigError("--accept works only for bench-guard, without --agents and --against")
     return options
 
 
@@ -130,7 +128,7 @@ def compare(options: argparse.Namespace) -> list[str]:
     """Measure, print and publish as `options` say. Return a line for each problem."""
     plan = select(PLANS[options.plan], options.only.split(",") if options.only else (), options.agents)
     directory = SAMPLE_DIRECTORY / ("bench-experiment" if options.is_experiment else options.plan)
-    peer = Contender(options.against) if options.against else SERF
+    peer = _peer(options)
     failed: list[str] = []
     if not options.kept:
         run = Run(directory, peer, options.minutes)
@@ -149,6 +147,14 @@ def compare(options: argparse.Namespace) -> list[str]:
     return problems
 
 
+def _peer(options: argparse.Namespace) -> Contender:
+    if options.against:
+        return Contender(options.against)
+    if options.plan == "bench-guard":
+        return Contender(str(release.install(SAMPLE_DIRECTORY / "bench-release")))
+    return SERF
+
+
 def _set_aside(directory: Path) -> None:
     """Rename the results of the previous run, so that they do not mix with a new run."""
     if directory.exists():
@@ -158,15 +164,12 @@ def _set_aside(directory: Path) -> None:
 
 
 def _publish(options: argparse.Namespace, results: Results) -> list[str]:
-    """Write the page and the picture, or check or write the baseline. Return a line for each problem."""
+    """Write the page and the picture, or check the guarded figures. Return a line for each problem."""
     if options.plan == "bench":
         page.write(results)
         page.PICTURE.write_text(picture(results))
         return []
-    is_usable = not results.incomplete and not baseline.unmeasured(results)
-    if options.accept and is_usable:
-        baseline.write(results)
-    return list(baseline.worse(results))
+    return list(guard.worse(results))
 
 
 def main(arguments: Sequence[str]) -> int:

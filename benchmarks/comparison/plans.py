@@ -9,6 +9,7 @@ from gossip.errors import ConfigError
 Plan = Mapping[str, Trial]
 
 ALONE = Trial("alone", 1)
+GUARD = Trial("guard", 8)
 PLANS: dict[str, Plan] = {
     "bench": {
         "alone": ALONE,
@@ -22,7 +23,7 @@ PLANS: dict[str, Plan] = {
         "loss": Trial("loss", 8),
         **{f"crowd-{number}": Trial("crowd", 200) for number in (1, 2, 3)},
     },
-    "bench-guard": {"alone": ALONE, "guard": Trial("guard", 8)},
+    "bench-guard": {"alone-1": ALONE, "guard-1": GUARD, "alone-2": ALONE, "guard-2": GUARD},
 }
 
 

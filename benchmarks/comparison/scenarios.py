@@ -116,7 +116,7 @@ def crowd(cluster: Cluster, directory: Path) -> Measurements:
 
 
 def guard(cluster: Cluster, directory: Path) -> Measurements:
-    """Take a few samples of the figures that the baseline guards."""
+    """Take a few samples of the figures that `make bench-guard` checks."""
     site = Site(cluster, directory)
     populate(site)
     yield from costs.rest(cluster, seconds=6)

@@ -56,7 +56,7 @@ def build_parser() -> argparse.ArgumentParser:
         default=[],
         dest="settings",
         metavar="LINE",
-        help="add a line to our site's table [lb], such as 'backend.web.eject = true'",
+        help="add a line to the table [lb] of both versions, such as 'backend.web.eject = true'",
     )
     add("--jobs", type=positive, default=6, help="cells that run at once [default: %(default)s]")
     add(

@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 
 from msgspec import json
 
+from benchmarks import release
 from benchmarks.comparison.namespace import DIE_WITH_PARENT, ISOLATE
 from benchmarks.comparison.results import Origin
 from benchmarks.matrix import verdict
@@ -25,7 +26,6 @@ from benchmarks.matrix.schedule import plan
 from benchmarks.matrix.site import SiteConfig
 from tests.support.paths import ROOT
 
-RELEASE_COMMIT = "5813b071"
 SETTLE_TIME = 2.0
 """Seconds between the last site being up and the first request."""
 RUN_TIMEOUT = 300.0
@@ -95,7 +95,7 @@ class Runner:
         )
 
     def _config(self, cell: Cell, number: int, contender: Contender) -> SiteConfig:
-        settings = self._settings if contender is Contender.OURS else []
+        settings = [] if contender is Contender.PLAIN else self._settings
         folder = self._folder / cell.name / f"{number}-{contender}"
         return SiteConfig(cell, number, contender, settings, self._fork_servers[contender], str(folder))
 
@@ -165,9 +165,7 @@ def fork_servers(contenders: Sequence[Contender]) -> Iterator[dict[Contender, st
         folder = Path(stack.enter_context(TemporaryDirectory()))
         sockets = dict.fromkeys(contenders, stack.enter_context(_fork_server(ROOT, folder / "ours.sock")))
         if Contender.RELEASE in contenders:
-            command = ["git", "-C", ROOT, "archive", RELEASE_COMMIT, "gossip", "lb"]
-            archive = subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
-            subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+            release.extract(folder)
             sockets[Contender.RELEASE] = stack.enter_context(_fork_server(folder, folder / "release.sock"))
         yield sockets
 

@@ -1,11 +1,13 @@
 """The instruments and the result handling of the Serf comparison. `make bench` runs the comparison."""
 
+import subprocess
 from io import BytesIO
 from xml.etree.ElementTree import fromstring
 
 import pytest
 
-from benchmarks.comparison import baseline, page
+from benchmarks import release
+from benchmarks.comparison import guard, page
 from benchmarks.comparison.__main__ import Run, main
 from benchmarks.comparison.agent_log import AgentLog
 from benchmarks.comparison.contender import ALIVE, FAILED, OURS, SERF, UPDATED, Contender
@@ -67,7 +69,7 @@ def test_later_tag_change_does_not_hide_the_time_of_an_earlier_one():
 def test_trial_sees_each_change_reach_real_agents_and_haproxy(contender, reloads):
     samples = list(Trial("guard", 4).run(contender, isolating_command(), limit=280.0))
     measured = {figure for figure, value in samples if 0 < value < NEVER}
-    assert measured >= baseline.FACTORS.keys() - {"start"}
+    assert measured >= guard.FACTORS.keys() - {"start"}
     assert min(value for figure, value in samples if figure == "reloads") == reloads
 
 
@@ -152,7 +154,6 @@ def test_other_size_applies_to_clusters_but_not_to_the_single_agent():
         ("--only haproxy --agents 2", "from 4 to 1000"),
         ("--only everything", "choose from alone, broadcasts"),
         ("--minutes 0", "more than 0"),
-        ("--accept", "only for bench-guard"),
         ("--against /nonexistent/gossip", "not on the PATH"),
     ],
 )
@@ -162,22 +163,28 @@ def test_impossible_request_is_one_line_and_exit_code_2(arguments, problem, caps
     assert problem in line
 
 
-def test_only_a_ratio_beyond_its_limit_or_a_missing_one_counts_as_worse(measured, tmp_path):
-    file = tmp_path / "baseline.toml"
-    ratios = dict.fromkeys(baseline.FACTORS, 1.0)
-    baseline.write(measured(**ratios), file)
-    del ratios["start"]
-    ratios |= {"join": NEVER, "leave": 1.9, "leave_swap": 1.6, "rest_cpu": 0.1}
-    assert list(baseline.worse(measured(**ratios), file)) == [
-        "join: not measured, or timed out",
-        "leave_swap: 1.600 times Serf's, but the limit is 1.500",
-        "start: not measured, or timed out",
-    ]
+@pytest.mark.parametrize(
+    ("ours", "problem"),
+    [
+        ([11, 11, 12, 13, 14, 14], ""),
+        ([10, 11, 12, 90, 90, 90], ""),  # one of the two rounds was disturbed
+        ([10, 22, 22, 22, 23, 24], "join: 2.00 times the last release's, but the limit is 1.5"),
+        ([10, 11, *[NEVER] * 4], "join: not measured, or timed out"),
+        ([], "join: not measured, or timed out"),
+    ],
+)
+def test_guard_reports_a_lasting_change_but_not_noise(measured, ours, problem):
+    results = measured(**dict.fromkeys(guard.FACTORS, 1.0))
+    results.rows["join"] = Row(8, ours, [3, 10, 11, 11, 12, 70])
+    assert "".join(guard.worse(results)) == problem
 
 
-@pytest.mark.parametrize("figure", ["event_10", "join", "leave"])
-def test_committed_baseline_rejects_a_speed_near_serfs(figure):
-    assert baseline.limits()[figure] < 0.5
+@pytest.mark.system
+@pytest.mark.needs("history")
+def test_peer_of_the_guard_is_the_release_and_not_the_working_tree(tmp_path):
+    program = release.install(tmp_path)
+    for each in (program, f"{program}-lb"):
+        assert subprocess.check_output([each, "--version"], text=True).startswith("0.6.0")
 
 
 def test_run_rewrites_only_its_own_section_of_the_results_page(measured, tmp_path):
