@@ -11,7 +11,7 @@ import os
 import sys
 from zlib import crc32
 
-from gossip.system.http_check import CONNECT_TIMEOUT, FALLBACK_HOST, MAY_REJECT_HOST, PASSING, CheckRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private
 from gossip.text.escape import one_line
 
@@ -79,8 +79,8 @@ def _passes(address: str, port: int, paths: list[str], headers: dict[str, str]) 
     for path in paths:
         request = CheckRequest(endpoint, path, headers)
         status = _status(endpoint, request if path else None)
-        if request.has_default_host and status in MAY_REJECT_HOST:
-            status = _status(endpoint, CheckRequest(endpoint, path, headers | FALLBACK_HOST))
+        if retry := request.retry_for(status):
+            status = _status(endpoint, retry)
         if path and status not in PASSING:
             return False
     return True

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv6Address
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
-from gossip.system.http_check import CONNECT_TIMEOUT, FALLBACK_HOST, MAY_REJECT_HOST, PASSING, CheckRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
 from gossip.system.tcp_listeners import all_listeners
 from gossip.text.host_port import host_port
 
@@ -73,10 +73,11 @@ def _request(
         )
     if status is None:
         return ProbeResult(f"{request} gets a response that is not HTTP")
-    if sent.has_default_host and status in MAY_REJECT_HOST:
+    if retry := sent.retry_for(status):
         connection.close()  # a server with one worker may wait for that
         with suppress(OSError), socket.create_connection(address, CONNECT_TIMEOUT) as second:
-            status = CheckRequest(endpoint, check, {**headers, **FALLBACK_HOST}).send(second) or status
+            if second_status := retry.send(second):
+                sent, status = retry, second_status
     return _result(request, status, sent.headers["Host"])
 
 

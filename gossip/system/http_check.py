@@ -13,7 +13,7 @@ PASSING = range(200, 400)
 """The status codes with which a check passes. HAProxy accepts the same by default."""
 MAY_REJECT_HOST = range(400, 500)
 """The status codes after which a check is repeated with `FALLBACK_HOST`. Django sends 400, and Rails 403."""
-FALLBACK_HOST = {"Host": "localhost"}
+FALLBACK_HOST = "localhost"
 MAX_HEAD_BYTES = 2**20
 READ_SIZE = 65536
 
@@ -28,8 +28,15 @@ class CheckRequest:
         host, _, path = location.partition("/")
         if host:
             self.headers["Host"] = host
-        self.has_default_host = self.headers["Host"] == host_port(*endpoint)
+        self._endpoint = endpoint
         self.path = f"/{path}?{query}" if query else f"/{path}"
+
+    def retry_for(self, status: int | None) -> "CheckRequest | None":
+        """Return the request to try next, if `status` may reject a Host that the user did not choose."""
+        has_default_host = self.headers["Host"] == host_port(*self._endpoint)
+        if has_default_host and status in MAY_REJECT_HOST:
+            return CheckRequest(self._endpoint, self.path, self.headers | {"Host": FALLBACK_HOST})
+        return None
 
     def send(self, connection: _socket.socket) -> int | None:
         """Send the request. Return the response's status, or None if the response is not HTTP.

@@ -85,6 +85,11 @@ def test_check_without_a_host_name_tries_localhost_too(saved, server, allowed, c
     assert repeat_check() is passes
 
 
+def test_rejected_check_names_the_last_host_that_it_sent(server):
+    server.allowed_host = b"shop"
+    assert "returns 400 for the Host localhost " in probe(server.endpoint, "/", {}).problem
+
+
 def test_repeated_check_sends_its_request_without_importing_a_slow_module(saved, server):
     code = """import sys
 sys.path.insert(0, sys.argv.pop(1))
