@@ -47,7 +47,7 @@ class ContainerStart:
         self._target = target
         self._controller = controller
         self._marker = target.file.directory / MARKER_NAME
-        self._unverified: Mapping[ServerAddress, Endpoint] = {}
+        self._unadvertised: Mapping[ServerAddress, Endpoint] = {}
 
     @property
     def is_pending(self) -> bool:
@@ -62,8 +62,8 @@ class ContainerStart:
         trusted = await self._trusted_endpoints(agent, previous) if previous else set()
         undrained = (each for each in previous if each.member not in decisions.drained_members)
         verified = {each for each in undrained if each.endpoint in trusted}
-        self._unverified = {_address_of(each): each.endpoint for each in previous if each not in verified}
-        await self._target.admin_states.start_in_maintenance(self._unverified)
+        self._unadvertised = {_address_of(each): each.endpoint for each in previous if each not in verified}
+        await self._target.admin_states.start_in_maintenance(self._unadvertised)
         self._marker.unlink(missing_ok=True)
         return tuple(verified)
 
@@ -92,17 +92,17 @@ class ContainerStart:
 
     async def follow(self) -> None:
         """End each server's maintenance when an agent advertises it, or HAProxy no longer has its address."""
-        while self._unverified:
+        while self._unadvertised:
             advertised = _advertised(self._controller.decisions.members.values())
             await self._controller.review()  # a server that is drained must not become ready in between
             with suppress(HAProxyError):
                 present = (await self._target.haproxy.runtime.table(())).addresses
-                self._unverified = {
+                self._unadvertised = {
                     server: endpoint
-                    for server, endpoint in self._unverified.items()
+                    for server, endpoint in self._unadvertised.items()
                     if present.get(server.name) == server and endpoint not in advertised
                 }
-            self._target.admin_states.keep_unverified(server.name for server in self._unverified)
+            self._target.admin_states.keep_unadvertised(server.name for server in self._unadvertised)
             await trio.sleep(RECHECK_INTERVAL)
 
 

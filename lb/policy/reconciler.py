@@ -39,6 +39,7 @@ from lb.policy.plan import (
     Planner,
     Registration,
     Rejection,
+    Server,
     ServerKey,
 )
 from lb.policy.rotation import Cause, Exclusion, ReportedCauses, Subject
@@ -242,20 +243,22 @@ class Reconciler:
         holds = self._servers.holds
         unseen = self._servers.unseen if now < self._began + UNSEEN_HOLD_TIME else frozenset()
         held = {server: holds[server.key] for server in self.plan.select(holds.keys() & self.draining.keys())}
-        leaving = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.LEAVING})
-        outdated = self.plan.select({key for key, cause in self.draining.items() if cause is Cause.OUTDATED})
+        leaving = self._draining_for(Cause.LEAVING)
         # A drain would let sticky clients back to the stopping application, although they could wait.
         just_left = self.plan.select(self._servers.just_left(now))
         leaving |= {server for server in just_left if server.backend in self.config.waits}
         return HeldServers(
-            outdated.union(held),
+            self._draining_for(Cause.OUTDATED).union(held),
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
             self.plan.select(unseen),
             self.plan.select(self._servers.fallbacks),
-            self.plan.select({key for key, cause in self.draining.items() if cause is Cause.UNRESPONSIVE}),
+            self._draining_for(Cause.UNRESPONSIVE),
             self._absent.at(now),
             leaving | self.plan.select(self._servers.disowned),
         )
+
+    def _draining_for(self, cause: Cause) -> frozenset[Server]:
+        return self.plan.select({key for key, each in self.draining.items() if each is cause})
 
     @property
     def has_begun(self) -> bool:

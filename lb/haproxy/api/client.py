@@ -151,13 +151,13 @@ class HAProxy:
             if self.sockets.state_file.exists():
                 self._empty_in_place()
 
-    def write_start_states(self, servers: Collection[ServerAddress], state: AdminState) -> None:
-        """Give `servers` the `state` at HAProxy's next start.
+    def disable_at_start(self, servers: Collection[ServerAddress]) -> None:
+        """Put `servers` into maintenance at HAProxy's next start.
 
         Raises:
             HAProxyError: the state file cannot be written.
         """
-        self._write_state(admin_state_file(servers, {server.name: state for server in servers}))
+        self._write_state(admin_state_file(servers, {server.name: AdminState.MAINT for server in servers}))
 
     def _empty_in_place(self) -> None:
         try:

@@ -78,7 +78,9 @@ class AdminStates:
             maxlen=MAX_RECENT
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
-        self._unverified: frozenset[ServerName] = frozenset()  # another application may have their addresses
+        self._unadvertised: frozenset[ServerName] = (
+            frozenset()
+        )  # another application may have their addresses
         self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf
@@ -89,7 +91,7 @@ class AdminStates:
     @property
     def drained(self) -> frozenset[ServerName]:
         """The servers that should get no new requests."""
-        return self._drained.union(self._removed, self._unverified)
+        return self._drained.union(self._removed, self._unadvertised)
 
     @property
     def has_drains(self) -> bool:
@@ -111,21 +113,21 @@ class AdminStates:
             self.wanted, self._has_wanted, self._awaits_decision = states, True, False
         self.invalidate()
 
-    async def start_in_maintenance(self, unverified: Collection[ServerAddress]) -> None:
-        """Make a HAProxy that has not started yet keep all requests away from the `unverified` servers."""
-        self.keep_unverified(server.name for server in unverified)
+    async def start_in_maintenance(self, unadvertised: Collection[ServerAddress]) -> None:
+        """Make a HAProxy that has not started yet keep all requests away from the `unadvertised` servers."""
+        self.keep_unadvertised(server.name for server in unadvertised)
         record = await self._store.read()
         await self._store.update(
-            drained=tuple(self._unverified.union(record.drained)),
-            disabled=tuple(self._unverified.union(record.disabled)),
+            drained=tuple(self._unadvertised.union(record.drained)),
+            disabled=tuple(self._unadvertised.union(record.disabled)),
         )
         with suppress(HAProxyError):  # the servers then get their states a moment after the start
-            self._haproxy.write_start_states(unverified, AdminState.MAINT)
+            self._haproxy.disable_at_start(unadvertised)
 
-    def keep_unverified(self, servers: Iterable[ServerName]) -> None:
+    def keep_unadvertised(self, servers: Iterable[ServerName]) -> None:
         """Keep exactly these servers in maintenance, whatever the policy wants."""
-        before, self._unverified = self._unverified, frozenset(servers)
-        if self._unverified != before:
+        before, self._unadvertised = self._unadvertised, frozenset(servers)
+        if self._unadvertised != before:
             self.invalidate()
 
     @property
@@ -139,7 +141,7 @@ class AdminStates:
         if waiting := (self.wanted.when_idle | self._absent).difference(record.disabled):
             servers = (await self._haproxy.observer.view(backends={name.backend for name in waiting})).servers
             wanted -= {name for name in waiting if name in servers and servers[name].requests}
-        return wanted | self._unverified
+        return wanted | self._unadvertised
 
     def note_plan(self, before: Iterable[ServerName], after: Container[ServerName]) -> None:
         """Drain the servers that a new plan no longer has. HAProxy may keep them until the next reload."""
