@@ -3,9 +3,11 @@
 import atexit
 import ctypes
 import fcntl
+import os
 import socket
 import struct
 from contextlib import suppress
+from itertools import cycle, islice
 from pathlib import Path
 from random import SystemRandom
 
@@ -14,6 +16,10 @@ CLONE_NEWNS = 0x20000
 MS_REC, MS_SLAVE = 0x4000, 0x80000  # <linux/mount.h>
 SYSTEM_CAS = Path("/etc/ssl/certs")
 SIOCSIFFLAGS, IFF_UP = 0x8914, 0x1  # <linux/sockios.h>, <linux/if.h>
+
+_PORT_RANGE = range(21_000, 32_000)
+"""Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
+_ports = islice(cycle(_PORT_RANGE), os.getpid() * 997 % len(_PORT_RANGE), None)
 
 
 def enter_private_network() -> None:
@@ -53,3 +59,12 @@ def free_block() -> str:
         with suppress(OSError):
             reservation.bind(f"\0gossip-tests-{block}")
             return block
+
+
+def free_port_on(host: str) -> int:
+    """Return an unused port. Consecutive calls return different ports."""
+    for port in islice(_ports, len(_PORT_RANGE)):
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind((host, port))
+            return port
+    raise OSError(f"no free port on {host}")

@@ -2,11 +2,9 @@
 
 import os
 import signal
-import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from itertools import cycle, islice
 from pathlib import Path
 
 import trio
@@ -22,7 +20,7 @@ from lb.haproxy.process.supervisor import Supervisor
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
-from tests.support.isolation import free_block
+from tests.support.isolation import free_block, free_port_on
 from tests.support.waiting import TIMEOUT, eventually_async
 
 HOST = f"{free_block()}.1"
@@ -31,18 +29,9 @@ HOST = f"{free_block()}.1"
 COMMAND_TIMEOUT = 10.0
 """Seconds for one command. A starting master may never respond, so a wait needs time for further commands."""
 
-_PORT_RANGE = range(21_000, 32_000)
-"""Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
-_ports = islice(cycle(_PORT_RANGE), os.getpid() * 997 % len(_PORT_RANGE), None)
-
 
 def free_port(host: str = HOST) -> int:
-    """Return an unused port. Consecutive calls return different ports."""
-    for port in islice(_ports, len(_PORT_RANGE)):
-        with socket.socket() as probe, suppress(OSError):
-            probe.bind((host, port))
-            return port
-    raise OSError(f"no free port on {host}")
+    return free_port_on(host)
 
 
 class HAProxySite:

@@ -6,7 +6,6 @@ Everything that a test starts is labelled with its project, and is removed by th
 import json
 import os
 import shutil
-import socket
 import subprocess
 import sys
 import time
@@ -15,6 +14,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
+from tests.support.isolation import free_port_on
 from tests.support.paths import ROOT
 from tests.support.waiting import NotReadyError
 
@@ -76,13 +76,6 @@ def missing() -> str:
     if not compose_command():
         return "docker compose IS NOT INSTALLED: apt-get install docker-compose"
     return ""
-
-
-def free_port() -> int:
-    """Return a loopback port that is currently free."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 class Images:
@@ -207,8 +200,8 @@ class ComposeSite:
         # Used if the network publishes ports. The ports are fixed, not 0, so that they survive a load
         # balancer restart.
         self.environment = images.environment | {
-            "HTTP_PORT": str(free_port()),
-            "HTTP_PORT_2": str(free_port()),
+            "HTTP_PORT": str(free_port_on("127.0.0.1")),
+            "HTTP_PORT_2": str(free_port_on("127.0.0.1")),
         }
 
     @property
