@@ -3,6 +3,7 @@
 Clients that verify the certificate send GETs and POSTs during each step. Others expect the redirect to HTTPS.
 """
 
+import shutil
 import ssl
 import sys
 from collections import Counter
@@ -19,6 +20,7 @@ from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES, SHOWN_LOG_LINES, Images
 from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import FOLDER, are_members, install_version
+from tests.e2e.containers.readme_site import DEPLOY, apply_diff, write_plain_shop
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import COMPOSE_PAGE, SwarmSite
 from tests.e2e.containers.test_package_operations import Site, released_site, replace_key  # noqa: F401
@@ -27,6 +29,7 @@ from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
 from tests.support.load import Exchange, Http, Load, LostError, Traffic
+from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -50,6 +53,13 @@ acme_ca_file = "/etc/gossip/ca.pem"
 [lb.routes]
 "{SHOP}" = "{{backend}}"
 """
+RELEASED_README = ROOT / "tests/compat/files/readme-5813b07"
+TEST_AUTHORITY = """services:
+  haproxy:
+    environment: {{GOSSIP_LB_ACME_DIRECTORY: "{url}", GOSSIP_LB_ACME_CA_FILE: /ca.pem}}
+    volumes: ["./ca.pem:/ca.pem:ro"]
+"""
+VERSIONS = "for id in $(docker ps -q); do docker exec $id gossip --version | head -1 | cut -d+ -f1; done"
 CONNECTION_PROBLEMS = {"OSError", "BrokenResourceError", "closed"}
 """What clients get while no HAProxy runs."""
 NGINX = "server { listen 80; return 200 shop; }"
@@ -145,13 +155,7 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
         clients = Clients(host.address, authority, show, rig.on_switch)
         clients.wait_until_served(SHOP)
 
-        def versions() -> list[str]:
-            output = site.type(
-                "for id in $(docker ps -q); do docker exec $id gossip --version | head -1; done"
-            )
-            return [line.partition("+")[0] for line in output.splitlines()]
-
-        assert RELEASE not in versions()
+        assert RELEASE not in site.type(VERSIONS).split()
         host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
         with clients.during("load balancer") as failures:
             site.type("docker compose up -d haproxy")
@@ -159,13 +163,48 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
         with clients.during("web containers") as failures:
             site.type(*blocks(COMPOSE_PAGE, "Update"))
         assert not failures
-        assert set(versions()) == {RELEASE}
+        assert set(site.type(VERSIONS).split()) == {RELEASE}
 
         site.type("docker compose kill web")
         clients.wait_for_a_server(lambda: site.type("docker compose start web"))
         site.append("site/lb/lb.toml", f'"{API}" = "shop"\n')
         site.type(*blocks(COMPOSE_PAGE, "Reload the settings"))
         clients.check_only_the_new_name_is_ordered()
+
+
+@NEEDS_RIG
+def test_released_readme_site_upgrades_with_its_files_unchanged(images, compose_v2, tmp_path_factory, show):
+    released = build_released(images, tmp_path_factory.mktemp("released"), "agent", "haproxy")
+    project = tmp_path_factory.mktemp("home") / "shop"
+    write_plain_shop(project)
+    shutil.copy(RELEASED_README / "compose.yaml", project)
+    apply_diff(project / "compose.yaml", (RELEASED_README / "https.diff").read_text())
+    with docker_hosts(1) as rig, authority_on(rig, project.with_name("pebble")) as authority:
+        (project / "ca.pem").write_bytes(ROOT_CA.pem)
+        (project / "compose.override.yaml").write_text(TEST_AUTHORITY.format(url=authority.url))
+        (host,) = rig.hosts
+
+        def typed(commands):
+            return rig.type(host, commands, project, compose_v2)
+
+        host.load(BASES[1], f"{released}-agent", f"{released}-haproxy", prefix=released)
+        typed("docker compose up -d --wait")
+        clients = Clients(host.address, authority, show, rig.on_switch)
+        clients.wait_until_served(SHOP)
+        with clients.during("today's script with the released images") as failures:
+            typed(DEPLOY)
+        assert not failures
+        assert RELEASE not in typed(VERSIONS).split()
+
+        host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
+        with clients.during("load balancer") as failures:
+            typed("docker compose up -d haproxy")
+        assert failures.keys() <= CONNECTION_PROBLEMS
+        with clients.during("web containers") as failures:
+            typed(DEPLOY)
+        assert not failures
+        assert set(typed(VERSIONS).split()) == {RELEASE}
+        assert authority.issued == 1
 
 
 @contextmanager
