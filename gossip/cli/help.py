@@ -32,6 +32,10 @@ _WANTS_ALL = "gossip.help_all"
 _Command = TypeVar("_Command", bound=click.Command)
 
 
+def _plain_ranges(help_text: str) -> str:
+    return help_text.replace("<=x<=", " to ").replace("x>=", "at least ")
+
+
 def _show_all(ctx: click.Context, _param: click.Parameter, wanted: bool) -> None:
     if wanted and not ctx.resilient_parsing:
         ctx.meta[_WANTS_ALL] = True
@@ -86,7 +90,7 @@ class DocumentedCommand(click.Command):
             expanded = [each for name in names for each in (unlisted if name == UNLISTED else [name])]
             if group := [rows.pop(name) for name in expanded if name in rows]:
                 with formatter.section(heading):
-                    formatter.write_dl(group, col_max=24)
+                    formatter.write_dl([(flag, _plain_ranges(text)) for flag, text in group], col_max=24)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the notes, examples and exit codes. Examples are not wrapped, so that they can be pasted."""

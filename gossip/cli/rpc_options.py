@@ -17,6 +17,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 ADVICE = "Is it running? Try 'systemctl status gossip-agent' or 'docker logs', or set --rpc-addr."
+IMAGE_ADVICE = "The container may still be starting. Try again, or read its log."
 SERF_COMMANDS = frozenset(
     (
         "event",
@@ -33,7 +34,7 @@ SERF_COMMANDS = frozenset(
         "tags",
     )
 )
-"""Commands that Serf has too. Their connection errors start as Serf's do, because scripts match that text."""
+"""Commands that Serf has too. On hosts, their connection errors start as Serf's do, which scripts match."""
 
 
 def agent_options(command: Callable[P, R]) -> Callable[P, R]:
@@ -83,9 +84,11 @@ def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = ""
     except ConfigError:
         raise
     except AgentUnreachableError as error:
+        from gossip.agent.config.image_defaults import IS_IN_IMAGE
         from gossip.agent.supervised.waiting import waiting_reason  # rarely needed
 
-        reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {ADVICE}"
+        prefix, advice = ("Error connecting to the agent", IMAGE_ADVICE) if IS_IN_IMAGE else (prefix, ADVICE)
+        reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {advice}"
         raise CommandFailedError(f"{prefix}: {reason}") from None
     except GossipError as error:
         reason = one_line(str(error))

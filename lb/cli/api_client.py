@@ -14,7 +14,7 @@ from lb.settings.locations import RELOAD_PATH, load_location
 
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 """More than the diff of two configuration files of the maximum size."""
-ADVICE = "Is it running with this --config-path? Try 'systemctl status gossip-lb' or 'docker logs'."
+ADVICE = "Is it running with this --config-path? It may still be starting. Try again, or read its log."
 
 
 def request_balancer(

@@ -1,8 +1,8 @@
 """Generate docs/reference/commands.md from the help of both programs."""
 
 import inspect
-from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import click
@@ -121,17 +121,21 @@ def _name(flag: Flag) -> str:
 def _sections(contexts: list[click.Context], shared: Collection[Flag]) -> Iterator[list[str]]:
     """Yield each command's section. A command that both programs have is described only once."""
     described: dict[str, str] = {}  # the path of a command, by its text without the program's name
+    earlier: dict[Flag, str] = {}
     for ctx in contexts:
-        heading, *body = _section(ctx, shared)
+        heading, *body = _section(ctx, shared, {})
         text = "".join(body).replace("gossip-lb", "gossip")
         first = described.setdefault(text, ctx.command_path)
-        if first != ctx.command_path:
-            body = [f"Works like [`{first}`](#{first.replace(' ', '-')})."]
-        yield [heading, *body]
+        if first == ctx.command_path:
+            yield list(_section(ctx, shared, earlier))
+        else:
+            yield [heading, f"Works like {_command_link(first)}."]
+        for flag in _flags(ctx):
+            earlier.setdefault(flag, ctx.command_path)
 
 
-def _section(ctx: click.Context, shared: Collection[Flag]) -> Iterator[str]:
-    """Yield the paragraphs and lists about one command."""
+def _section(ctx: click.Context, shared: Collection[Flag], earlier: Mapping[Flag, str]) -> Iterator[str]:
+    """Yield the paragraphs and lists about one command. `earlier` says which command describes a flag."""
     command = ctx.command
     assert isinstance(command, DocumentedCommand)
     yield f"{'###' if ctx.parent else '##'} {ctx.command_path}"
@@ -145,7 +149,7 @@ def _section(ctx: click.Context, shared: Collection[Flag]) -> Iterator[str]:
         yield _about_usual_flags(ctx)
     flags = [flag for flag in _flags(ctx) if _name(flag) not in _usual_flags(ctx)]
     if own := [flag for flag in flags if flag not in shared]:
-        yield _flag_list(own)
+        yield _own_flags(own, earlier)
     if others := _other_flags(ctx, [flag for flag in flags if flag in shared]):
         yield others
     codes = [(code, text) for code, text in (command.exit_codes or {}).items() if text != NOT_REACHED[1]]
@@ -163,6 +167,20 @@ def _usage(ctx: click.Context, command: DocumentedCommand) -> Iterator[str]:
     examples = command.example_lines(ctx)
     if examples != [ctx.command_path]:
         yield "\n".join(("```sh", *examples, "```"))
+
+
+def _own_flags(flags: Collection[Flag], earlier: Mapping[Flag, str]) -> str:
+    """Return the list of `flags`. A flag that an earlier command describes gets only a link."""
+    repeated = defaultdict(list)
+    for flag in flags:
+        if flag in earlier:
+            repeated[earlier[flag]].append(f"`{_name(flag)}`")
+    links = [f"- {', '.join(names)}: As in {_command_link(path)}." for path, names in repeated.items()]
+    return "\n".join([_flag_list(flag for flag in flags if flag not in earlier), *links]).strip()
+
+
+def _command_link(path: str) -> str:
+    return f"[`{path}`](#{path.replace(' ', '-')})"
 
 
 def _other_flags(ctx: click.Context, shared: Collection[Flag]) -> str:

@@ -91,9 +91,9 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     help="Move this old container's sticky clients away during the soak. Repeatable.",
 )
 @click.option(
-    "--accepted", metavar="NAME", multiple=True, help="Judge this container of the release too. Repeatable."
+    "--accepted", metavar="NAME", multiple=True, help="Soak this earlier new container too. Repeatable."
 )
-@click.option("--last", is_flag=True, help="No other old container is left.")
+@click.option("--last", is_flag=True, help="The replaced container is the last one of the old release.")
 @click.pass_context
 def admit(
     ctx: click.Context,
