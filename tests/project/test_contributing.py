@@ -44,6 +44,8 @@ def test_the_paths_are_found():
         "A member joins",
         "A member is suspected",
         "A graceful leave",
+        "A host is drained",
+        "A request waits for a server",
         "A crash reaches the policy",
         "A failure reaches haproxy.cfg",
         "A new server reaches HAProxy",
