@@ -164,7 +164,7 @@ def _usage(ctx: click.Context, command: DocumentedCommand) -> Iterator[str]:
     if arguments:
         yield f"Usage: `{ctx.command_path} {' '.join(arguments)}`"
     examples = command.example_lines(ctx)
-    if examples != [ctx.command_path]:
+    if any(line.removesuffix(" --format json") != ctx.command_path for line in examples):
         yield "\n".join(("```sh", *examples, "```"))
 
 
@@ -173,7 +173,7 @@ def _own_flags(flags: Collection[Flag], earlier: Mapping[Flag, str]) -> str:
     repeated = defaultdict(list)
     for flag in flags:
         if flag in earlier:
-            repeated[earlier[flag]].append(f"`{_name(flag)}`")
+            repeated[earlier[flag]].append(f"`{flag[0]}`")
     links = [f"- {', '.join(names)}: As in {_command_link(path)}." for path, names in repeated.items()]
     return "\n".join([_flag_list(flag for flag in flags if flag not in earlier), *links]).strip()
 
