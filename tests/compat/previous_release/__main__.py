@@ -37,51 +37,7 @@ NOT_RUN = (
 """These tests check that a manual is up to date. `missing_files` checks the links to the users' files."""
 UNSTABLE = ("tests/integration/lb/cli/test_drain.py::test_drain_persists_on_all_balancers_until_undrain",)
 """This test waits for one load balancer's health check, and then asserts the result of another's."""
-MOVED_MODULES = {
-    "gossip.agent.tasks.signals": "gossip.agent.service",
-    "gossip.agent.docker.tag_budget": "gossip.agent.docker.announcer",
-    "gossip.agent.http.api": "gossip.agent.http.app",
-    "gossip.agent.holds": "gossip.agent.tags",
-    "gossip.agent.batches": "gossip.serving.batches",
-    "gossip.agent.config.endpoint": "gossip.serving.endpoint",
-    "gossip.agent.http.exposition": "gossip.serving.exposition",
-    "gossip.agent.http.message": "gossip.serving.http_message",
-    "gossip.agent.http.server": "gossip.serving.http_server",
-    "gossip.agent.ipc.listener": "gossip.serving.listener",
-    "gossip.agent.log.exceptions": "gossip.serving.log.exceptions",
-    "gossip.agent.log.handlers": "gossip.serving.log.handlers",
-    "gossip.agent.log.members": "gossip.agent.node.event_log",
-    "gossip.agent.log.rate_limit": "gossip.serving.log.rate_limit",
-    "gossip.agent.log.writer": "gossip.serving.log.writer",
-    "gossip.agent.node.connection_limits": "gossip.serving.connection_limits",
-    "gossip.agent.node.resolve": "gossip.serving.resolve",
-    "gossip.agent.readiness": "gossip.serving.readiness",
-    "gossip.backoff": "gossip.system.backoff",
-    "gossip.cli.application_port": "gossip.agent.supervised.application_port",
-    "gossip.cli.confirmation_file": "gossip.deploy_host.confirmation_file",
-    "gossip.cli.deploy_host": "gossip.deploy_host.real_host",
-    "gossip.cli.http_check": "gossip.system.http_check",
-    "gossip.cli.repeated_ready": "gossip.deploy_host.repeated_ready",
-    "gossip.cli.service_probe": "gossip.deploy_host.service_probe",
-    "gossip.cli.supervised_agent": "gossip.agent.supervised.start",
-    "gossip.escape": "gossip.text.escape",
-    "gossip.host_port": "gossip.text.host_port",
-    "gossip.original_environment": "gossip.system.original_environment",
-    "gossip.phrases": "gossip.text.phrases",
-    "gossip.run.signals": "gossip.system.signals",
-    "gossip.safe_read": "gossip.system.safe_read",
-    "gossip.service_spec": "gossip.agent.config.service_spec",
-    "gossip.toml_writer": "gossip.text.toml_writer",
-    "gossip.weights": "gossip.drain.weights",
-    "lb.haproxy.api.server_commands": "lb.haproxy.api.runtime_commands",
-    "lb.haproxy.api.server_comparison": "lb.haproxy.api.worker_mismatch",
-    "lb.haproxy.api.servers_state": "lb.haproxy.api.show_servers",
-    "lb.haproxy.api.state_file": "lb.haproxy.api.reload_state",
-    "lb.haproxy.sync.server_diff": "lb.haproxy.sync.runtime_or_reload",
-    "lb.config": "lb.settings.config",
-    "lb.config_loader": "lb.settings.loader",
-    "lb.drift.digests": "lb.peers.drift_digests",
-}
+MOVED_MODULES: dict[str, str] = {}
 """The private modules that the release's tests import, and their present names. No manual names them."""
 REFERENCE_SITE = "tests/e2e/containers/test_reference_site.py"
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")
