@@ -102,7 +102,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """HAProxy's `close-spread-time`. [Leave it unset.](haproxy.md#custom-templates) Default: none."""
     # TCP repeats a lost SYN after 1 s and after 3 s.
     timeout_connect: Annotated[str, _duration()] = "4s"
-    """How long each of the four attempts to connect to a server may take."""
+    """Timeout for each of the four connection attempts. Default in a sticky backend that waits: 12s."""
     timeout_client: Annotated[str, _duration()] = "50s"
     """How long a client may be inactive."""
     timeout_server: Annotated[str, _duration()] = "50s"
