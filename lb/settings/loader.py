@@ -6,6 +6,7 @@ overrides an earlier one. Everything in the settings file outside ``[lb]`` confi
 """
 
 import os
+import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import starmap
 from pathlib import Path
@@ -197,6 +198,9 @@ def conflict_warnings(
             f"{origins['listen'][-1]} replaces [[lb.haproxy.frontends]] in {path}, so these frontends "
             f"({binds}) are ignored: remove the listen setting to use them"
         )
+    for target in backends_of(config.routes):
+        if config.routes.get(target, target) != target:
+            warnings.append(f"a route leads to a backend named {target}: to redirect, write https://{target}")
     unused = (*_unused_settings(config, origins), *_unused_backend_settings(config))
     return [*warnings, *(f"{setting} has no effect{reason}" for setting, reason in unused)]
 
@@ -210,10 +214,7 @@ def _unused_settings(config: LbConfig, given: Container[str]) -> Iterator[tuple[
         if getattr(config, key) != getattr(defaults, key)
     )
     if config.trusted_proxies and not config.https_listen:
-        yield (
-            "trusted_proxies",
-            " without [lb.https], except on txn.client_ip: all forwarded headers are kept",
-        )
+        yield "trusted_proxies", " without [lb.https], except on txn.client_ip: forwarded headers are kept"
     if not config.acme_email:
         acme_keys = (key for key in settings_of(LbConfig) if key.startswith("acme_"))
         yield from ((key, " without acme_email") for key in acme_keys if key in given)
@@ -266,7 +267,7 @@ def _read_sources(
     unknown = foreign_variables(LbConfig, usable, ENVIRONMENT_PREFIX, extra=in_tables)
     warnings = [*starmap(_unknown_variable_warning, unknown.items()), *ignored.values()]
     for name, warning in zip((*unknown, *ignored), warnings, strict=True):
-        if "BASIC_AUTH" in f"{name} {unknown.get(name)}".upper() and environ.get(name) != "":
+        if re.search("(?i)basic_?auth", f"{name} {unknown.get(name)}") and environ.get(name) != "":
             raise ConfigError(f"{warning} (a password needs {ENVIRONMENT_PREFIX}BACKEND_NAME_BASIC_AUTH)")
     return [image, unit, file, _only(environment, settings_of(LbConfig)), flags], warnings
 

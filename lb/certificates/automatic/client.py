@@ -169,10 +169,8 @@ class Account:
 
     def update_contact(self) -> None:
         """Give the account the configured email address, unless it has that address. Call `log_in` first."""
-        account, wanted = (
-            self._network.account,
-            acme_messages.Registration.from_data(email=self._settings.email),
-        )
+        account = self._network.account
+        wanted = acme_messages.Registration.from_data(email=self._settings.email)
         assert account is not None, "not logged in"
         if account.body.emails != wanted.emails:
             self._network.post(account.uri, wanted, new_nonce_url=self._client.directory["newNonce"])

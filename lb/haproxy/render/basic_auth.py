@@ -13,6 +13,7 @@ from hashlib import sha256
 from urllib.parse import quote, unquote
 
 from gossip.errors import ConfigError
+from gossip.settings.lenient import bare
 from lb.haproxy.render.routes import parse_path
 from lb.haproxy.render.values import acl_lines
 
@@ -37,7 +38,7 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
         raise ConfigError("basic_auth_paths has no effect without basic_auth: add USER:PASSWORD")
     if max(len(users), len(paths)) > MAX_ENTRIES:
         raise ConfigError(f"basic_auth: give at most {MAX_ENTRIES} users and {MAX_ENTRIES} paths")
-    yield from acl_lines(_PASSWORD_ACL, sorted({digest for user in users for digest in _digests(user)}))
+    yield from acl_lines(_PASSWORD_ACL, sorted({each for user in users for each in _digests(bare(user))}))
     if paths:
         yield from _PATH_RULES
         prefixes = {prefix for path in paths for prefix in _prefixes(path)}
@@ -50,6 +51,10 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
 def _digests(credentials: str) -> list[str]:
     if not re.fullmatch(r"[^:]+:.+", credentials) or not credentials.isprintable():
         raise ConfigError("basic_auth: write each entry like USER:PASSWORD, in printable characters")
+    if credentials.startswith("["):
+        raise ConfigError("basic_auth: in a variable, write one entry on each line, without brackets")
+    if re.match(r"[^:]+:\$(2[aby]|apr1|[56])\$", credentials):
+        raise ConfigError("basic_auth: write the password itself, not its hash from htpasswd")
     # Browsers send UTF-8, and some libraries send Latin-1.
     encodings = ("utf-8", "latin-1") if max(credentials) <= "\xff" else ("utf-8",)
     return [sha256(credentials.encode(encoding)).hexdigest() for encoding in encodings]

@@ -279,6 +279,8 @@ def _pairs(value: object) -> list[tuple[str, str]]:
         raise ValueError(f"{error}; write each route like shop.example.com=BACKEND") from None
     routes = []
     for route, backend in pairs:
+        if route in ("basic_auth", "basic_auth_paths"):  # the other errors would print the password
+            raise ValueError(f"{quoted(route)} is not a route: move it to [lb.backend.NAME]")
         if isinstance(backend, dict):  # TOML reads an unquoted key with dots as nested tables
             raise ValueError(f'write hosts in [lb.routes] in quotes: "{quoted(route)[1:-1]}.…"')  # noqa: TRY004
         if not isinstance(backend, str) or not bare(backend):
@@ -328,7 +330,8 @@ def _check_redirects_end(start: _Pattern, routes: Mapping[_Pattern, str]) -> Non
         paths = [path.rsplit("/", removed)[0] for removed in range(path.count("/") + 1)]
         matching = starmap(_Pattern, product(hosts, paths))  # the most specific comes first
         target = next((routes[pattern] for pattern in matching if pattern in routes), "")
-    raise ValueError(f"{quoted(str(start))} redirects in a loop: write a route from {host} to a backend")
+    advice = f"write a route from {host} to a backend, or name only the hosts to redirect"
+    raise ValueError(f"{quoted(str(start))} redirects in a loop: {advice}")
 
 
 def _parse_pattern(text: str) -> _Pattern:

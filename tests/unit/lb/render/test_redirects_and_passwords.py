@@ -16,7 +16,7 @@ from lb.haproxy.render.https import Https, HttpsSettings
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import MAX_REDIRECTS, linear_lookup, parse_route_table, parse_routes
 from lb.policy.plan import make_plan
-from lb.settings.loader import explained_lb_config
+from lb.settings.loader import conflict_warnings, explained_lb_config
 from lb.site.load import prepare_site
 from tests.support.paths import ROOT
 
@@ -99,6 +99,8 @@ def test_only_plain_http_requests_are_looked_up_twice(load, lines):
     [
         *(({AUTH: text}, "like USER:PASSWORD") for text in ("sesame", "sesame:", ":sesame", "a:sesame\tb")),
         *(({AUTH: "a:sesame", PATHS: path}, "like /a") for path in ("admin", "/a*", "/a%2Fb", "/a?b")),
+        ({AUTH: '["a:sesame", "b:sesame"]'}, "one entry on each line"),
+        *(({AUTH: f"a:${kind}$05$sesame"}, "not its hash") for kind in ("2y", "apr1", "6")),
         ({PATHS: "/admin"}, "no effect without basic_auth"),
         ({AUTH: "a:sesame", "BACKEND_WEB_TCP_LISTEN": ":1"}, "basic_auth needs HTTP"),
         ({AUTH: "a:sesame", "template": OLD_TEMPLATE}, "basic_auth .* has no effect on the template"),
@@ -106,7 +108,7 @@ def test_only_plain_http_requests_are_looked_up_twice(load, lines):
         ({AUTH: "a:sesame", "template": "backend web\n"}, "has no effect on"),
         *(
             ({name: "a:sesame"}, "a password needs")
-            for name in ("BASIC_AUTH", "BACKEND_SHOP_BASIC_AUTH", "BACKEND_WEB_BASIC_AUHT")
+            for name in ("BASIC_AUTH", "BASICAUTH", "BACKEND_SHOP_BASIC_AUTH", "BACKEND_WEB_BASIC_AUHT")
         ),
         ({"ROUTES": WWW, "template": OLD_TEMPLATE}, "use route_lookup"),
     ],
@@ -115,6 +117,27 @@ def test_a_setting_that_cannot_take_effect_is_rejected_without_the_password(load
     with pytest.raises(ConfigError, match=message) as caught:
         render(load(**variables))
     assert "sesame" not in str(caught.value)
+
+
+@pytest.mark.parametrize("value", ['"a:sesame"', '["a:sesame"]', '{a = "sesame"}'])
+@pytest.mark.parametrize(
+    "table", ["", "[lb]", "[lb.routes]", "[lb.haproxy]", "[lb.https]", "[lb.backend]", "[[lb.backend]]"]
+)
+def test_a_password_in_the_wrong_table_is_rejected_without_the_password(tmp_path, table, value):
+    (tmp_path / "lb.toml").write_text(f"{table}\nbasic_auth = {value}")
+    with pytest.raises(ConfigError) as caught:
+        render(explained_lb_config({}, tmp_path / "lb.toml", {}))
+    assert "sesame" not in str(caught.value)
+
+
+def test_quotes_from_an_env_file_are_not_part_of_the_password(load):
+    assert render(load(**{AUTH: '"a:open sesame"'})) == render(load(**{AUTH: "a:open sesame"}))
+
+
+@pytest.mark.parametrize(("first", "warns"), [("web", True), ("a.example", False)])
+def test_a_redirect_without_its_scheme_gets_a_warning(first, warns):
+    warnings = conflict_warnings({}, None, {"GOSSIP_LB_ROUTES": f"a.example={first},www.a.example=a.example"})
+    assert any("write https://a.example" in each for each in warnings) is warns
 
 
 def test_the_number_of_users_is_limited():
