@@ -12,6 +12,7 @@ from lb.policy.plan import Server
 MAX_NAMES, MAX_LOOKUPS = 1000, 4
 RETRY_INTERVAL = 30.0
 _CONTAINER_ID = re.compile(r"[0-9a-f]{12}")
+_UPDATE_SUFFIX = re.compile(r"\.(unchecked|superseded)(?=\.)")  # deploy/compose/update removes it again
 
 
 class ContainerNames:
@@ -39,5 +40,6 @@ class ContainerNames:
             name, *_ = await trio.to_thread.run_sync(
                 socket.gethostbyaddr, address, limiter=self._threads, abandon_on_cancel=True
             )
+            name = _UPDATE_SUFFIX.sub("", name)
             # With more dots, it is unknown where the network's name begins.
             self.names[member, address] = name.partition(".")[0] if name.count(".") == 1 else name

@@ -68,6 +68,7 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
             typed(*deploy)
         show(f"deploy: {visitors}")
         assert (visitors.failures, visitors.latest_releases) == ({}, {"2"})
+        assert len(re.findall(r"container shop-web-\d\n", typed(f"{commands[-1]} || true"))) == 3
 
         with authority_on(rig, tmp_path / "pebble") as authority:
             tls = ssl.create_default_context(cafile=authority.root)

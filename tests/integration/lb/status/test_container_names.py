@@ -68,7 +68,7 @@ async def test_next_member_at_an_address_has_no_name_until_a_lookup_succeeds(net
     network.plan(successor)
     await eventually_async(lambda: len(network.queries) > 2)
     assert network.containers.names == {successor: ""}
-    network.records["10.0.0.1"] = "shop-web-4.shop_default"
+    network.records["10.0.0.1"] = "shop-web-4.unchecked.shop_default"  # during an update
     await network.wait_for({successor: "shop-web-4"})
 
 
