@@ -40,7 +40,7 @@ def _has_own_name_suffix() -> bool:
         return False
     # Docker appends the container's addresses to this file, so the C library would not query DNS for them.
     for fields in map(str.split, reversed(read_file("/etc/hosts").splitlines())):
-        if socket.gethostname() in fields[1:]:
+        if socket.gethostname().partition(".")[0] in fields[1:]:
             with suppress(OSError, ValueError):
                 return _dns_labels(NAME_SUFFIX) in _reverse_lookup(fields[0])
     return False

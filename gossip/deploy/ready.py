@@ -74,9 +74,7 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     await _wait_for_services(steps, deadline)
     is_new_container = options.replacement is not None
     if is_new_container:
-        was_held = await _end_unchecked_hold(steps)
-        if options.check and not was_held:
-            steps.warn("this container was not drained at its start, so it served clients before its check")
+        await _end_unchecked_hold(steps)
     await _wait_for_rotation(steps, max(deadline, host.now() + CONFIRM_TIME))
     if options.soak:
         try:
@@ -177,6 +175,9 @@ async def _wait_for_services(steps: Steps, deadline: float) -> None:
             if steps.host.now() >= deadline:
                 raise RolloutError(Result.UNHEALTHY, str(error).partition(". ")[0]) from None
             await steps.host.sleep(PROBE_INTERVAL)
+    expects_hold = steps.options.replacement is not None and steps.options.check
+    if expects_hold and not _unchecked_hold((await steps.own.view()).me.tags, steps.targets):
+        steps.warn("this container was not drained at its start, so it serves clients before its check")
     await steps.learn_check_headers()
     unready = list(steps.targets)
     while unready:
@@ -188,18 +189,17 @@ def _unchecked_hold(tags: Mapping[str, str], targets: Sequence[Target]) -> Hold 
     return next((hold for hold in holds_in(tags) if hold.id == UNCHECKED_ID and hold.overlaps(targets)), None)
 
 
-async def _end_unchecked_hold(steps: Steps) -> bool:
-    """End the hold with which a new container has started, and return whether it had that hold."""
+async def _end_unchecked_hold(steps: Steps) -> None:
+    """End the hold with which a new container has started."""
     tags = (await steps.own.view()).me.tags
     unchecked = _unchecked_hold(tags, steps.targets)
     if unchecked is None:
-        return False
+        return
     # With --service, the container's other services are admitted without a check.
     whole_services = [target for target in unchecked.targets if not target.endpoint]
     # A killed update can leave the drain of a labelled container that had the same address.
     drains = [unchecked] if whole_services else [hold for hold in holds_in(tags) if hold.kind is Kind.DRAIN]
     await steps.own.publish(None, replacing=drains, targets=[*steps.targets, *whole_services])
-    return True
 
 
 async def _wait_for_rotation(steps: Steps, deadline: float) -> None:

@@ -31,7 +31,7 @@ class Soak:
 
     def __init__(self, replacement: Replacement | None = None) -> None:
         self._replacement = replacement
-        self._is_sticky = self._moves_clients = False
+        self._is_sticky = self._has_clients = False
         self.totals: dict[str, Counters] = {}  # by backend
         self._latest: dict[tuple[str, str], Counters] = {}
         self._in_flight: dict[str, int] = {}  # by load balancer
@@ -41,7 +41,7 @@ class Soak:
         for balancer, report in reports.items():
             self._in_flight[balancer] = report.requests
             self._is_sticky |= report.is_sticky
-            self._moves_clients |= report.moves_clients
+            self._has_clients |= report.has_clients
             for backend, counters in report.counters.items():
                 previous = self._latest.get((balancer, backend), counters)
                 self._latest[balancer, backend] = counters
@@ -85,11 +85,13 @@ class Soak:
 
     def _other_responses(self, total: Counters) -> int:
         """Return the responses of the peers, and those that the moved clients got from their old server."""
-        return total.peer_responses + (total.before.total if self._moves_clients else 0)
+        return total.peer_responses + (total.before.total if self._has_clients else 0)
 
     def needs_more(self) -> bool:
         """Return whether a backend has traffic, but its responses allow no judgement yet."""
-        totals = [total for total in self.totals.values() if total.responses or self._other_responses(total)]
+        totals = list(self.totals.values())
+        if not self._has_clients:
+            totals = [total for total in totals if total.responses or total.peer_responses]
         if self._waits_for_traffic() or self._seems_hung():
             return any(map(_is_in_doubt, totals))
         return any(is_clearly_worse(total, DOUBT) for total in totals)

@@ -123,7 +123,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     fails_requests: bool = False  # with `Verdict.UNHEALTHY`: the server is ejected, although its check passes
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
     is_sticky: bool = False  # whether `Replacement.old` has a sticky cookie
-    moves_clients: bool = False  # whether that container has active clients, which now go to other servers
+    has_clients: bool = False  # whether its backend has active clients, which all end up on the release
 
 
 Message = TypeVar("Message", HoldRequest, Report)

@@ -164,6 +164,7 @@ class Reconciler:
                 causes=self._causes,
                 draining=self.draining,
                 last_servers=self.last_servers,
+                sticky_backends=self.sticky_backends,
             )
         return self._snapshot
 

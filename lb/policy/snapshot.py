@@ -30,6 +30,7 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
     causes: Mapping[ServerKey, Sequence[Exclusion]]  # only of the configured servers that have any
     draining: Mapping[ServerKey, Cause]  # the servers that get no new requests, each with its first cause
     last_servers: frozenset[ServerKey]  # in rotation in spite of their causes, because they are needed
+    sticky_backends: frozenset[str]  # those that tie clients to their servers
 
     def exclusions(self, server: ServerKey) -> Sequence[Exclusion]:
         """Return every cause that applies to `server`, the most urgent first. It need not be planned."""

@@ -254,16 +254,14 @@ class HoldInquiry:
     ) -> Report:
         """Return the report for the soak of a new container, and update `outdated`."""
         old = (each for each in named_servers(step.old, member, snapshot) if each.backend in subject.backends)
-        sticky = [each for each in old if each.full_name in views and views[each.full_name].has_cookie]
+        sticky = [each for each in old if each.backend in snapshot.decisions.sticky_backends]
         for backend in {each.backend for each in sticky} - self._baselines.keys():
-            self._baselines[backend] = baseline(
-                (each for each in sticky if each.backend == backend), snapshot
-            )
+            self._baselines[backend] = baseline(backend, sticky, snapshot)
         accepted = [each.full_name for each in named_servers(step.accepted, member, snapshot)]
         report = self._use_report(subject, None, views, snapshot, accepted)
         self.outdated = sticky if report.verdict is Verdict.YES else ()
         has_clients = any(each.has_clients for each in self._baselines.values())
-        return replace(report, is_sticky=bool(sticky), moves_clients=has_clients)
+        return replace(report, is_sticky=bool(sticky), has_clients=has_clients)
 
     def _use_report(
         self,

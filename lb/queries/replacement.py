@@ -15,7 +15,7 @@ from lb.policy.plan import Server
 from lb.queries.backend_hosts import Snapshot
 
 BASELINE_WINDOW = 60.0
-"""Seconds without a request after which an old container counts as having no clients."""
+"""Seconds without a request after which a backend counts as having no clients."""
 
 
 def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapshot) -> list[Server]:
@@ -27,7 +27,7 @@ def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapsho
             return asking.covers(instances, server)
         return server.member in names
 
-    return list(filter(is_named, snapshot.decisions.plan.servers)) if names else []
+    return list(filter(is_named, snapshot.decisions.plan.servers))
 
 
 class Baseline(NamedTuple):
@@ -37,10 +37,12 @@ class Baseline(NamedTuple):
     has_clients: bool = False
 
 
-def baseline(outdated: Iterable[Server], snapshot: Snapshot) -> Baseline:
-    """Return the baseline of the `outdated` servers of one backend."""
-    rates, names = snapshot.error_rates, [server.full_name for server in outdated]
+def baseline(backend: str, outdated: Iterable[Server], snapshot: Snapshot) -> Baseline:
+    """Return the baseline of the `outdated` servers of `backend`."""
+    rates, names = snapshot.error_rates, [each.full_name for each in outdated if each.backend == backend]
     recent = sum((rates.recent(name, snapshot.now, BASELINE_WINDOW).attempts for name in names), NO_ATTEMPTS)
     # On a quiet site, the recent attempts are too few to show that a release is worse.
     whole_past = sum((rates.total(name).attempts for name in names), NO_ATTEMPTS)
-    return Baseline(recent if recent.failed else whole_past, has_clients=recent.total > 0)
+    servers = (each.full_name for each in snapshot.decisions.plan.servers if each.backend == backend)
+    has_clients = any(rates.recent(name, snapshot.now, BASELINE_WINDOW).attempts.total for name in servers)
+    return Baseline(recent if recent.failed else whole_past, has_clients)

@@ -78,9 +78,7 @@ class AdminStates:
             maxlen=MAX_RECENT
         )  # records that were replaced, and when
         self._removed: tuple[ServerName, ...] = ()  # from the plan, oldest first
-        self._unadvertised: frozenset[ServerName] = (
-            frozenset()
-        )  # another application may have their addresses
+        self._unadvertised: frozenset[ServerName] = frozenset()  # their addresses may have new owners
         self._present: set[ServerName] | None = None  # at the last poll
         self._unconfirmed: set[ServerName] = set()  # named in commands whose response did not arrive
         self._unconfirmed_until = math.inf

@@ -37,10 +37,12 @@ def test_ready_leaves_the_hold():
     assert host.tags == UNCHECKED
 
 
-def test_container_that_started_without_the_hold_gets_a_warning():
+def test_container_that_started_without_the_hold_gets_a_warning_although_its_check_fails():
     host = VirtualHost()
-    admit(host)
-    assert "served clients before its check" in "".join(host.lines)
+    host.broken = {80}
+    with pytest.raises(RolloutError):
+        admit(host)
+    assert "serves clients before its check" in "".join(host.lines)
 
 
 def test_labelled_container_inherits_no_drain_and_ends_no_other_hold():
@@ -70,7 +72,8 @@ def soak_time(step, counters_at, **fields):
     ("counters_at", "fields", "waiting"),
     [
         (lambda time: Counters(peer_responses=time), {}, [FIRST]),
-        (lambda _: Counters(before=Attempts(5)), {"is_sticky": True, "moves_clients": True}, [LAST]),
+        (lambda _: Counters(before=Attempts(5)), {"is_sticky": True, "has_clients": True}, [LAST]),
+        (lambda _: Counters(), {"is_sticky": True, "has_clients": True}, [LAST]),
         (lambda _: Counters(before=Attempts(5)), {"is_sticky": True}, []),
     ],
 )
@@ -83,6 +86,6 @@ def test_update_waits_for_traffic_at_most_once(counters_at, fields, waiting):
 def test_every_soak_waits_for_a_release_that_hangs_or_fails_its_few_requests(step):
     before = Attempts(100)
     with pytest.raises(SoakFailedError, match="responded to none"):
-        soak_time(step, lambda _: Counters(before=before), moves_clients=True, requests=3)
+        soak_time(step, lambda _: Counters(before=before), has_clients=True, requests=3)
     with pytest.raises(SoakFailedError, match="5xx"):
-        soak_time(step, lambda time: Counters(time // 2, time // 6, before=before), moves_clients=True)
+        soak_time(step, lambda time: Counters(time // 2, time // 6, before=before), has_clients=True)

@@ -26,8 +26,7 @@ def soak(balancer, step=STEP, **fields):
 @pytest.fixture
 def sticky():
     balancer = Balancer(4)
-    for name in "abcd":
-        balancer.show(name, UP, has_cookie=True)
+    balancer.decisions.sticky_backends = frozenset({"web"})
     return balancer
 
 
@@ -80,13 +79,19 @@ def test_baseline_shows_a_recent_fault_and_otherwise_the_whole_past(sticky, rece
     sticky.wait(BASELINE_WINDOW)
     sticky.serve("a", *recent)
     report = soak(sticky)
-    assert (report.counters["web"].before, report.moves_clients) == (expected, any(recent))
+    assert (report.counters["web"].before, report.has_clients) == (expected, any(recent))
+
+
+def test_clients_that_have_already_moved_to_the_release_are_awaited_too(sticky):
+    sticky.serve("c", 1)
+    assert soak(sticky).has_clients
 
 
 def test_labelled_container_is_named_by_its_endpoint():
     balancer = Balancer(1, {"d": {"svc.web": "80 81"}})
+    balancer.decisions.sticky_backends = frozenset({"web"})
     for name in ("a", "d", "d:81"):
-        balancer.show(name, UP, has_cookie=True)
+        balancer.show(name, UP)
     soak(balancer, Replacement(old=("web=80",)), targets=("web=81",))
     assert balancer.queries.outdated(balancer.now) == {("d", "web", "")}
 
