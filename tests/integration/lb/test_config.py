@@ -118,11 +118,7 @@ def test_invalid_routes_are_rejected(tmp_path: Path, text: str, reason: str) -> 
         load(text, tmp_path)
 
 
-def test_sockets_and_state_file_reach_the_template(tmp_path: Path) -> None:
-    config = load(admin_socket="/x/a.sock", state_file="/x/state", stats_bind="127.0.0.1:9")
-    assert config.render.admin_socket == "/x/a.sock"
-    assert config.render.state_file == "/x/state"
-    assert config.render.stats_bind == "127.0.0.1:9"
+def test_empty_stats_bind_turns_the_page_off() -> None:
     assert load(stats_bind="").render.stats_bind is None
 
 

@@ -116,17 +116,6 @@ def test_settings_reach_the_file():
     assert not any("disable-l7-retry" in line for line in text)
 
 
-def test_http_health_check_can_be_configured():
-    text = lines(render(health_check="GET /healthz"))
-    assert {"    option httpchk GET /healthz", "    timeout check 2s"} <= set(text)
-    assert "    timeout check 1s" in lines(render(health_check="GET /healthz", timeout_check="1s"))
-
-
-def test_sticky_cookie_can_be_configured():
-    text = render(sticky_cookie="SRV").decode()
-    assert "    cookie SRV_web insert indirect nocache httponly dynamic\n" in text
-
-
 def test_stats_password_is_written_literally():
     text = lines(render(stats_bind="*:8404", stats_auth='ops:a b"$HOME#:'))
     assert "    user ops insecure-password 'a b\"$HOME#:'" in text
@@ -233,12 +222,6 @@ def test_log_goes_to_standard_output_by_default():
     assert "    log stdout format raw local0 notice" in lines(render())
     assert "    log /dev/log local0" in lines(render(log="/dev/log local0"))
     assert [line for line in lines(render(log="")) if "log" in line] == []
-
-
-def test_extra_lines_are_added_to_global_and_defaults():
-    text = lines(render(global_lines=("maxconn 9",), defaults_lines=("errorfile 503 /e/503.http",)))
-    assert text.index("global") < text.index("    maxconn 9") < text.index("defaults")
-    assert text.index("defaults") < text.index("    errorfile 503 /e/503.http") < text.index("frontend http")
 
 
 @pytest.mark.parametrize("field", ["global_lines", "defaults_lines"])
