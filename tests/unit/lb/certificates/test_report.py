@@ -1,10 +1,10 @@
-"""What the status and the metrics say about a set of certificates."""
+"""What the status says about a set of certificates."""
 
 from pathlib import Path
 
 from gossip.drain.health_query import Severity
 from lb.certificates.published import Certificate, CertificateSet
-from lb.status.certificates import DAY, certificate_metrics, certificate_report, certificate_warnings
+from lb.status.certificates import DAY, certificate_report, certificate_warnings
 
 
 def certificate(name: str, days: float) -> Certificate:
@@ -22,6 +22,3 @@ def test_report_names_what_expires_first_and_everything_that_needs_attention():
         (Severity.WARNING, "1 host without a certificate"),
         (Severity.WARNING, "1 certificate problem"),
     ]
-    expiry, *counts = certificate_metrics(found, report)
-    assert expiry.samples == {"a.test": int(13.9 * DAY), "*.b.test": int(-0.1 * DAY)}
-    assert [sum(family.samples.values()) for family in counts] == [2, 1, 0, 1]

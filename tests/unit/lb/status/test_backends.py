@@ -32,8 +32,8 @@ from lb.policy.view import (
     WorkerView,
 )
 from lb.status.backends import KEPT_BECAUSE, SHARED_CAUSE, BackendJudge, headline, shares
-from lb.status.certificates import DAY, certificate_metrics, certificate_report
-from lb.status.metrics import MAX_SERVER_SERIES, backend_metrics, server_metrics
+from lb.status.certificates import DAY, certificate_report
+from lb.status.metrics import MAX_SERVER_SERIES, server_metrics
 from lb.status.releases import BackendReleases
 from lb.status.server_history import MAX_SERVER_EVENTS, ServerHistory
 from lb.status.server_rows import drain_text
@@ -280,7 +280,6 @@ def test_certificate_is_a_warning_when_its_renewal_is_overdue(days, lifetime, se
     report = certificate_report(found, ["a.test/api", "b.test", "/static", "*"], NOW)
     assert [(each.severity, each.text) for each in report.certificates] == [(severity, text)]
     assert report.uncovered_hosts == ("b.test",)
-    assert certificate_metrics(found, report)[0].samples == {"a.test": int(end)}
 
 
 @given(st.lists(st.builds(HealthLine, st.sampled_from(Severity), st.text("aä :0", max_size=900))))
@@ -300,8 +299,6 @@ def test_an_overloaded_backend_is_a_warning_although_no_response_is_an_error():
     site.findings = Findings(overloaded={"api": 6.2})
     text = "api: 2 of 2 servers healthy (overloaded: requests wait 6 s longer than usual)"
     assert site.run(1, (10, 0), (10, 0)) == (Severity.WARNING, text)
-    (metric,) = (each for each in backend_metrics(site.backends) if each.name.endswith("_overloaded"))
-    assert metric.samples == {"api": 1}
 
 
 @pytest.mark.parametrize("reason", Kept)
