@@ -101,6 +101,7 @@ def with_files(value, directory: Path):
 
 
 @pytest.mark.trio
+@pytest.mark.system  # in `make test`, test_status_after_reload.py changes all these settings with one reload
 @pytest.mark.parametrize("name", RENDERED)
 async def test_one_reload_adds_a_setting_to_haproxy_and_one_removes_it(site: HAProxySite, name: str) -> None:
     others, value, text = (with_files(each, site.directory) for each in RENDERED[name])
