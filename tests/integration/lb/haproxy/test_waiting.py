@@ -11,9 +11,11 @@ from http.client import HTTPConnection
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
+from lb.haproxy.render.renderer import Renderer
 from lb.policy.view import ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
 from tests.support.waiting import TIMEOUT, eventually
@@ -292,19 +294,20 @@ def test_requests_are_not_released_into_a_queue(generated):
     assert generated.row("BACKEND")["qmax"] == "1"
 
 
-@pytest.mark.system
 def test_wait_expires_across_reloads(generated):
-    generated.start(wait="2s")
+    generated.start(wait="1500ms")
     generated.crash()
     began = time.monotonic()
     reply = generated.send()
-    # If each reload restarted the wait, only the limit of passes would end it, after 30 reloads.
+    eventually(lambda: generated.row("FRONTEND", WAIT_NAME)["stot"] != "0")
+    # The new workers have a longer wait, so that even one restart of the deadline outlasts the loop.
+    generated.files.renderer = Renderer(replace(generated.files.renderer.config, wait_for_server="5m"))
     for _ in range(20):
         if wait([reply], timeout=0.5).done:
             break
         generated.reload()
     assert reply.result(timeout=0).status == 503
-    assert time.monotonic() - began > 1.9
+    assert time.monotonic() - began > 1.4
 
 
 def test_expired_wait_is_not_retried(generated):
