@@ -33,6 +33,8 @@ from tests.support.authority_limits import DAY, HOUR, AuthorityLimits, RateLimit
 from tests.support.certificates import INTERMEDIATE_CA, ROOT_CA, certify, issue
 from tests.support.isolation import free_block
 
+RENEWAL_INFO_INTERVAL = 5 * HOUR
+"""Differs from the default of the client, so that a test sees which of the two applies."""
 _FORBIDDEN_CONTACTS = ("@example.com", "@example.net", "@example.org")
 _DIRECTORY = {
     "newNonce": "nonce",
@@ -45,7 +47,7 @@ _DIRECTORY = {
 class ProblemError(Exception):
     """An error response. `kind` is an ACME error type such as ``badNonce``."""
 
-    def __init__(self, status: int, kind: str, detail: str, retry_after: float = 0) -> None:
+    def __init__(self, status: int, kind: str, detail: str, retry_after: float | str = 0) -> None:
         super().__init__(detail)
         self.status, self.retry_after = status, retry_after
         self.document = {"type": f"urn:ietf:params:acme:error:{kind}", "detail": detail, "status": status}
@@ -341,7 +343,7 @@ class StrictAuthority:
         start, end = order.leaf.not_valid_before_utc.timestamp(), order.leaf.not_valid_after_utc.timestamp()
         middle = time.time() - 2 * DAY if order.is_revoked else start + (end - start) * 2 / 3
         window = {"start": _rfc3339(middle - DAY), "end": _rfc3339(middle + DAY)}
-        return Response({"suggestedWindow": window}, 200, {"Retry-After": str(int(6 * HOUR))})
+        return Response({"suggestedWindow": window}, 200, {"Retry-After": str(int(RENEWAL_INFO_INTERVAL))})
 
     def _is_hung(self, order: Order, step: str) -> bool:
         return self.hangs == step and order is self.orders[0]
@@ -367,7 +369,9 @@ def _require_valid(account: Account) -> None:
 
 def _describe_problem(problem: ProblemError) -> Response:
     headers = {"Content-Type": "application/problem+json"}
-    if problem.retry_after:
+    if isinstance(problem.retry_after, str):
+        headers["Retry-After"] = problem.retry_after
+    elif problem.retry_after:
         headers["Retry-After"] = str(ceil(problem.retry_after))
     return Response(problem.document, problem.status, headers)
 

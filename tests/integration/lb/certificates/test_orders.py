@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from email.utils import formatdate
 
 import pytest
 import trio
@@ -21,10 +22,16 @@ from lb.certificates.automatic.scheduler import DAY, HOUR, Issued, Record
 from lb.certificates.automatic.settings import AcmeSettings
 from lb.certificates.automatic.storage import Storage, new_key
 from tests.integration.lb.certificates.harness import store_certificate
-from tests.support.strict_authority import ProblemError, StrictAuthority, strict_authority
+from tests.support.strict_authority import (
+    RENEWAL_INFO_INTERVAL,
+    ProblemError,
+    StrictAuthority,
+    strict_authority,
+)
 from tests.support.waiting import TIMEOUT, eventually_async
 
-pytestmark = [pytest.mark.trio, pytest.mark.system]  # the client polls once a second
+pytestmark = pytest.mark.trio
+slow = pytest.mark.system  # each attempt starts a client process, which polls once a second
 
 SHOP, API = "shop.example.com", "api.example.com"
 SECRET = b"\xfb\xff" * 16
@@ -123,6 +130,15 @@ def site(authority, tmp_path) -> Site:
     return Site(authority, tmp_path)
 
 
+@pytest.fixture
+def _far_from_utc() -> Iterator[None]:
+    """Set a time zone in which it shows if the client reads a date as local time."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "EAST-9")
+        yield
+    time.tzset()
+
+
 def reject(authority: StrictAuthority, resource: str, problem: ProblemError) -> None:
     def before(requested: str) -> None:
         if requested == resource:
@@ -131,10 +147,16 @@ def reject(authority: StrictAuthority, resource: str, problem: ProblemError) -> 
     authority.before = before
 
 
+def after(seconds: float, began: float):
+    """Match the time `seconds` after any moment between `began` and now. A date has only whole seconds."""
+    return pytest.approx(began + seconds, abs=time.time() - began + 1)
+
+
 def accept_everything(authority: StrictAuthority) -> None:
     authority.before = lambda _: None
 
 
+@slow
 async def test_restart_shortens_no_backoff_but_a_retry_does(site, authority) -> None:
     site.is_reachable = False
     assert "connection refused" in await site.fail()
@@ -146,6 +168,7 @@ async def test_restart_shortens_no_backoff_but_a_retry_does(site, authority) -> 
         await eventually_async(lambda: site.has_newest_certificate() and not orders.failures())
 
 
+@slow
 async def test_retry_during_an_attempt_that_fails_starts_another(site, authority) -> None:
     has_arrived, is_repaired = threading.Event(), threading.Event()
 
@@ -165,6 +188,7 @@ async def test_retry_during_an_attempt_that_fails_starts_another(site, authority
     assert len(site.record().orders) == 1  # the outage has created no order
 
 
+@slow
 async def test_retry_waits_for_the_authoritys_limit_and_says_how_long(site, authority) -> None:
     for _ in range(5):  # other load balancers
         authority.limits.certificate_issued(SHOP, time.time())
@@ -177,16 +201,25 @@ async def test_retry_waits_for_the_authoritys_limit_and_says_how_long(site, auth
     assert len(authority.limits.rejections) == 1
 
 
-async def test_renewal_names_the_certificate_and_is_exempt_from_the_limit(site, authority) -> None:
+async def test_renewal_is_exempt_from_the_limit_and_follows_the_authoritys_schedule(site, authority) -> None:
     site.give_old_certificate()
     for _ in range(4):  # other load balancers
         authority.limits.certificate_issued(SHOP, time.time())
-    await site.obtain()
+    began = time.time()
+    async with site.running():
+        await eventually_async(
+            lambda: site.record().certificate.is_renewal_suggested and site.has_newest_certificate()
+        )
     first, second = authority.orders
     assert first.has_certificate(second.replaces)
+    issued = site.record().certificate
+    assert issued.ordered_at == after(0, began)
+    assert issued.check_at == after(RENEWAL_INFO_INTERVAL, began)
+    assert issued.renew_at == pytest.approx(issued.not_before + issued.lifetime * 2 / 3, abs=DAY + 1)
 
 
 @pytest.mark.parametrize("cause", ["replaced already", "unknown", "no renewal information"])
+@slow
 async def test_renewal_succeeds_if_the_certificate_cannot_be_named(site, authority, cause) -> None:
     site.give_old_certificate()
     if cause == "replaced already":
@@ -201,13 +234,24 @@ async def test_renewal_succeeds_if_the_certificate_cannot_be_named(site, authori
     assert authority.orders[-1].replaces is None
 
 
-async def test_renewal_that_must_wait_is_not_sent_again_without_the_certificate(site, authority) -> None:
+@pytest.mark.usefixtures("_far_from_utc")
+@pytest.mark.parametrize(("status", "as_date"), [(503, False), (429, True)])
+async def test_renewal_waits_for_retry_after_and_is_not_sent_without_the_certificate(
+    site, authority, status, as_date
+) -> None:
     site.give_old_certificate()
-    reject(authority, "new-order", ProblemError(503, "serverInternal", "busy", retry_after=DAY))
-    assert await site.fail() == "busy"
+    began = time.time()
+    header = formatdate(began + DAY, usegmt=True) if as_date else DAY
+    reject(authority, "new-order", ProblemError(status, "serverInternal", "busy", retry_after=header))
+    async with site.running() as orders:
+        await eventually_async(lambda: site.record().failure)
+        (failure,) = orders.failures()
+    assert (failure.reason, failure.next_attempt) == ("busy", after(DAY, began))
+    assert site.record().demanded_retry_at == failure.next_attempt
     assert authority.requests.count("new-order") == 1
 
 
+@slow
 async def test_revoked_certificate_is_replaced_at_once(site, authority) -> None:
     authority.revokes = 1
     async with site.running():
@@ -215,6 +259,7 @@ async def test_revoked_certificate_is_replaced_at_once(site, authority) -> None:
 
 
 @pytest.mark.parametrize("status", ["deactivated", "revoked"])
+@slow
 async def test_account_that_has_ended_is_replaced_once_for_all_names(site, authority, status) -> None:
     for host in (SHOP, API):
         site.give_old_certificate(host)
@@ -237,6 +282,7 @@ async def test_accounts_are_replaced_only_within_the_authoritys_limit(site, auth
     assert not authority.limits.rejections
 
 
+@slow
 async def test_order_that_another_client_has_finalized_is_replaced(site, authority) -> None:
     reject(authority, "finalize", ProblemError(500, "serverInternal", "try again"))
     await site.fail()
@@ -249,6 +295,7 @@ async def test_order_that_another_client_has_finalized_is_replaced(site, authori
     assert len(authority.orders) == 2
 
 
+@slow
 async def test_order_whose_chain_is_too_long_is_replaced(site, authority) -> None:
     def lengthen_chain(_resource: str) -> None:
         for order in authority.issued:
@@ -266,6 +313,7 @@ async def test_order_whose_chain_is_too_long_is_replaced(site, authority) -> Non
     ("step", "resource"),
     [pytest.param("validation", "challenge", marks=pytest.mark.soak), ("finalization", "finalize")],
 )
+@slow
 async def test_order_that_hangs_is_replaced_when_it_is_overdue(site, authority, step, resource) -> None:
     authority.hangs = step
     async with site.running():
@@ -279,6 +327,7 @@ async def test_order_that_hangs_is_replaced_when_it_is_overdue(site, authority, 
     ("resource", "is_repaired", "orders"),
     [("certificate", True, 1), ("challenge", True, 1), ("certificate", False, 2), ("finalize", False, 2)],
 )
+@slow
 async def test_overdue_order_is_replaced_only_if_it_fails_again(
     site, authority, resource, is_repaired, orders
 ) -> None:
@@ -296,6 +345,7 @@ async def test_overdue_order_is_replaced_only_if_it_fails_again(
 
 
 @pytest.mark.parametrize("cause", ["connection refused", "busy"])
+@slow
 async def test_overdue_order_causes_no_second_validation_and_obeys_retry_after(
     site, authority, cause
 ) -> None:
@@ -312,6 +362,7 @@ async def test_overdue_order_causes_no_second_validation_and_obeys_retry_after(
 
 
 @pytest.mark.parametrize("part", ["account", "order", "certificate"])
+@slow
 async def test_damaged_key_is_replaced(site, authority, part) -> None:
     site.give_old_certificate()
     record = site.record()
@@ -329,11 +380,13 @@ async def test_damaged_key_is_replaced(site, authority, part) -> None:
         await eventually_async(lambda: len(authority.issued) == 2 and site.has_newest_certificate())
 
 
+@slow
 async def test_missing_binding_names_the_settings(site, authority) -> None:
     authority.bindings = {}
     assert "set acme_eab_kid, and acme_eab_key_file or GOSSIP_LB_ACME_EAB_KEY" in await site.fail()
 
 
+@slow
 async def test_wrong_binding_names_the_settings_and_keeps_the_account_key(site, authority) -> None:
     authority.bindings = {"kid": b"another secret"}
     account_key = site.storage.account_key("kid")
@@ -342,6 +395,7 @@ async def test_wrong_binding_names_the_settings_and_keeps_the_account_key(site, 
     assert site.storage.account_key() == account_key
 
 
+@slow
 async def test_binding_is_needed_only_for_a_new_account(site, authority, tmp_path) -> None:
     authority.bindings = {"kid": SECRET}
     key_file = tmp_path / "eab.key"
@@ -354,6 +408,7 @@ async def test_binding_is_needed_only_for_a_new_account(site, authority, tmp_pat
     assert len(authority.accounts) == 1
 
 
+@slow
 async def test_first_orders_share_a_binding_that_works_once(site, authority) -> None:
     authority.bindings, both = {"kid": SECRET}, threading.Barrier(2)
 
@@ -365,6 +420,7 @@ async def test_first_orders_share_a_binding_that_works_once(site, authority) -> 
     await site.obtain(SHOP, API, eab_kid="kid", eab_key=KEY)
 
 
+@slow
 async def test_new_binding_makes_a_new_account_and_a_typo_loses_none(site, authority, caplog) -> None:
     authority.bindings = {"old": SECRET, "new": SECRET}
     for key_id in ("old", "new", "typo"):
@@ -376,6 +432,7 @@ async def test_new_binding_makes_a_new_account_and_a_typo_loses_none(site, autho
     assert authority.orders[0].account is new
 
 
+@slow
 async def test_new_address_updates_the_account_and_a_rejected_address_stops_no_order(site, authority) -> None:
     await site.update_account()
     (account,) = authority.accounts.values()
@@ -387,6 +444,7 @@ async def test_new_address_updates_the_account_and_a_rejected_address_stops_no_o
 
 
 @pytest.mark.parametrize("status", ["pending", "processing", "invalid"])
+@slow
 async def test_failed_challenge_of_a_pending_order_is_reported_and_repeated(site, authority, status) -> None:
     authority.failed_challenge, site.is_reachable = status, False
     assert f"port 80 is open): {SHOP}: connection refused" in await site.fail()
@@ -395,6 +453,7 @@ async def test_failed_challenge_of_a_pending_order_is_reported_and_repeated(site
     assert authority.failed_validations == 1
 
 
+@slow
 async def test_retry_replaces_a_deleted_certificate(site, authority) -> None:
     store_certificate(site.storage, SHOP)
     async with site.running(SHOP, API) as orders:
@@ -404,6 +463,7 @@ async def test_retry_replaces_a_deleted_certificate(site, authority) -> None:
         await eventually_async(site.has_newest_certificate)
 
 
+@slow
 async def test_running_task_does_not_restore_a_deleted_key(site, authority) -> None:
     def delete_files(resource: str) -> None:
         if resource == "renewal-info" and len(authority.issued) == 1:

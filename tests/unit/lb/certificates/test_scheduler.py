@@ -342,3 +342,21 @@ def test_ordinary_renewal_leaves_both_early_renewals() -> None:
     assert len(simulation.certificates[HOST]) == 2
     simulation.suggested = 0.0
     assert len(simulation.run(DAY).certificates[HOST]) == 4
+
+
+@pytest.mark.parametrize(
+    ("fails_validation", "delays"),
+    [
+        (False, [5, 10, 20, 40, 80, 160, 320, 640, 1280, 2560, HOUR, HOUR]),
+        (True, [15, 120, 600, 1800, HOUR, 1.1 * HOUR, 1.21 * HOUR]),
+    ],
+)
+def test_each_failure_delays_the_next_order_by_its_backoff(fails_validation, delays) -> None:
+    record, now = s.Record(), NOW
+    for delay in delays:
+        record = s.attempt_started(record, "key", now)
+        if fails_validation:
+            record = s.validation_started(record, now)
+        record = s.attempt_failed(record, s.Failure("rejected", ""), 0, now)
+        assert s.plan({HOST: record}, [HOST], (), now).wake_at - now == pytest.approx(delay)
+        now += delay
