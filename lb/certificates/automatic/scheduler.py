@@ -88,7 +88,7 @@ class Failure(Struct, frozen=True):
     reason: str
 
 
-INTERRUPTED = Failure("interrupted", "gossip-lb stopped during the order")
+INTERRUPTED = Failure("interrupted", "a reload or a stop of gossip-lb interrupted the order")
 
 
 class Issued(Struct, frozen=True, kw_only=True):

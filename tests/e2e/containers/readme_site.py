@@ -52,7 +52,7 @@ def add_https(folder: Path, authority_url: str) -> None:
     diff, _ = blocks(README, "Add HTTPS")
     authority = f'+acme_directory = "{authority_url}"\n+acme_ca_file = "/etc/gossip/ca.pem"\n'
     (folder / "lb/ca.pem").write_bytes(ROOT_CA.pem)
-    apply_diff(folder / "lb/lb.toml", authority + diff)
+    apply_diff(folder / "lb/lb.toml", diff.replace("+acme_email", f"{authority}+acme_email"))
 
 
 def apply_diff(file: Path, diff: str) -> None:
