@@ -38,7 +38,7 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
         raise ConfigError("basic_auth_paths has no effect without basic_auth: add USER:PASSWORD")
     if max(len(users), len(paths)) > MAX_ENTRIES:
         raise ConfigError(f"basic_auth: give at most {MAX_ENTRIES} users and {MAX_ENTRIES} paths")
-    yield from acl_lines(_PASSWORD_ACL, sorted({each for user in users for each in _digests(bare(user))}))
+    yield from acl_lines(_PASSWORD_ACL, sorted({digest for user in users for digest in _digests(user)}))
     if paths:
         yield from _PATH_RULES
         prefixes = {prefix for path in paths for prefix in _prefixes(path)}
@@ -49,6 +49,8 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
 
 
 def _digests(credentials: str) -> list[str]:
+    if credentials.startswith(("'", '"')):  # Docker keeps the quotes of an env file
+        credentials = bare(credentials)
     if not re.fullmatch(r"[^:]+:.+", credentials) or not credentials.isprintable():
         raise ConfigError("basic_auth: write each entry like USER:PASSWORD, in printable characters")
     if credentials.startswith("["):
