@@ -30,6 +30,11 @@ local function current_second()
     return now
 end
 
+local function count_request(totals, backend)
+    totals[backend] = (totals[backend] or 0) + 1
+    totals[ALL] = (totals[ALL] or 0) + 1
+end
+
 local function waiting(name)
     current_second()
     return math.max(counts[name] or 0, previous_counts[name] or 0)
@@ -60,9 +65,11 @@ local function wait(txn, backend, deadline, delay_ms, is_over, has_server, reque
     local counted_in, release_at, earliest = nil, nil, 0
     while now_ms() < deadline do
         if counted_in ~= current_second() then
+            if not counted_in then -- this second's count may still lack the older requests
+                count_request(previous_counts, backend)
+            end
             counted_in = second
-            counts[backend] = (counts[backend] or 0) + 1
-            counts[ALL] = (counts[ALL] or 0) + 1
+            count_request(counts, backend)
         end
         if is_over() then
             return true

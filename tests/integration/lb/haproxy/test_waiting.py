@@ -387,7 +387,11 @@ def test_half_of_the_connections_of_a_frontend_may_wait(user_managed, section, l
     user_managed.crash()
     for _ in range(3):
         user_managed.connect()  # idle connections do not count
-    replies = [user_managed.send() for _ in range(7)]
+    # The script counts anew in each second, so let the requests arrive on both sides of a second's end.
+    time.sleep((0.97 - time.time()) % 1)
+    replies = [user_managed.send() for _ in range(3)]
+    time.sleep(0.04)
+    replies += [user_managed.send() for _ in range(4)]
     eventually(lambda: sum(reply.done() for reply in replies) >= 2)
     user_managed.applications["a"].start()
     assert sorted(reply.result().status for reply in replies) == [200] * 5 + [503] * 2
