@@ -41,7 +41,7 @@ settings.register_profile("ci", settings.get_profile("test"))  # Hypothesis sele
 settings.register_profile("soak", _FIXED, max_examples=1_000, derandomize=False)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "test"))
 
-WORKERS_PER_CORE = 3
+WORKERS_PER_CORE = 4
 """Most tests wait for other processes, so `-n auto` starts more workers than there are cores."""
 MAX_WORKERS = 12
 """Each worker collects all tests of the run. More workers would also only wait for the longest file."""
