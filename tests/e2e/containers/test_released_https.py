@@ -149,8 +149,8 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
         host.load(BASES[1], f"{released}-agent", f"{released}-haproxy", prefix=released)
         site = SwarmSite(rig, tmp_path, compose_v2)
         site.prepare()
-        (tmp_path / "site/lb/lb.toml").write_text(SETTINGS.format(url=authority.url, backend="shop"))
-        site.append("site/lb/ca.pem", ROOT_CA.pem.decode())
+        (tmp_path / "shop/lb/lb.toml").write_text(SETTINGS.format(url=authority.url, backend="web"))
+        site.append("shop/lb/ca.pem", ROOT_CA.pem.decode())
         site.type("docker compose up -d --wait")
         clients = Clients(host.address, authority, show, rig.on_switch)
         clients.wait_until_served(SHOP)
@@ -167,7 +167,7 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
 
         site.type("docker compose kill web")
         clients.wait_for_a_server(lambda: site.type("docker compose start web"))
-        site.append("site/lb/lb.toml", f'"{API}" = "shop"\n')
+        site.append("shop/lb/lb.toml", f'"{API}" = "web"\n')
         site.type(*blocks(COMPOSE_PAGE, "Reload the settings"))
         clients.check_only_the_new_name_is_ordered()
 
