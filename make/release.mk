@@ -7,7 +7,7 @@ RELEASE_DIR := dist/release
 RELEASE_IMAGES := agent haproxy
 BUILD_FLAGS ?= --pull --no-cache
 
-LAST_RELEASE := 5813b071
+LAST_RELEASE = $(shell $(PYTHON) -m tests.support.releases)
 
 compat: $(VENV)/ready system-peers  ## the last release's own tests against this checkout; ARGS="-k compose" selects tests
 	$(BIN)/python -m tests.compat.previous_release $(LAST_RELEASE) $(ARGS)

@@ -18,7 +18,7 @@ soak-processes:
 soak-computing:
 	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
 
-build/released/dist: make/release.mk
+build/released/dist: tests/support/releases.py
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
 	$(MAKE) -C $(@D) package
 

@@ -18,6 +18,7 @@ from benchmarks.matrix.picture import format_percent, picture
 from benchmarks.matrix.results import Contender, Result
 from benchmarks.matrix.runner import Runner, SiteError, fork_servers, has_haproxy
 from benchmarks.matrix.site import SETTINGS
+from gossip.errors import ConfigError
 from tests.support.paths import ROOT
 
 MAX_LAG = 0.25
@@ -157,8 +158,11 @@ def main(arguments: list[str] | None = None) -> int:
         print(report(result))
     if pending:
         folder.mkdir(parents=True, exist_ok=True)
-        with fork_servers(options.contenders) as sockets:
-            asyncio.run(measure(pending, sockets, options))
+        try:
+            with fork_servers(options.contenders) as sockets:
+                asyncio.run(measure(pending, sockets, options))
+        except ConfigError as error:
+            parser.exit(2, f"{parser.prog}: {error}\n")
     results = [result for cell in cells if (result := Result.load(folder, cell))]
     if results:
         (options.picture or folder / "matrix.svg").write_text(picture(results, options.contenders))

@@ -25,7 +25,7 @@ SCOPES = {Scope.ONE: "one host", Scope.ALL: "all hosts"}
 CONTENDERS = {
     Contender.OURS: ("gossip-lb", "#0b63c4"),
     Contender.PLAIN: ("plain HAProxy", "#c4610b"),
-    Contender.RELEASE: ("gossip-lb 0.6.0", "#777"),
+    Contender.RELEASE: (f"gossip-lb {Contender.RELEASE}", "#777"),
 }
 MARGIN, LABELS, COLUMN, TOP, LINE, PADDING = 16, 146, 118, 94, 12, 4
 NUMBER, BAR = 36, 74

@@ -9,13 +9,14 @@ from msgspec import Struct, json
 
 from benchmarks.matrix.cells import Cell
 from benchmarks.matrix.schedule import Client
+from tests.support.releases import LAST_VERSION
 
 
 class Contender(StrEnum):
     """The load balancers."""
 
     OURS = "ours"  # the working tree
-    RELEASE = "0.6.0"
+    RELEASE = LAST_VERSION
     PLAIN = "plain"
 
 

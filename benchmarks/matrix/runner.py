@@ -16,7 +16,6 @@ from tempfile import TemporaryDirectory
 
 from msgspec import json
 
-from benchmarks import release
 from benchmarks.comparison.namespace import DIE_WITH_PARENT, ISOLATE
 from benchmarks.comparison.results import Origin
 from benchmarks.matrix import verdict
@@ -25,6 +24,7 @@ from benchmarks.matrix.results import Contender, Outcome, Result, Run
 from benchmarks.matrix.schedule import plan
 from benchmarks.matrix.site import SiteConfig
 from tests.support.paths import ROOT
+from tests.support.releases import LAST_RELEASE, extract
 
 SETTLE_TIME = 2.0
 """Seconds between the last site being up and the first request."""
@@ -165,7 +165,7 @@ def fork_servers(contenders: Sequence[Contender]) -> Iterator[dict[Contender, st
         folder = Path(stack.enter_context(TemporaryDirectory()))
         sockets = dict.fromkeys(contenders, stack.enter_context(_fork_server(ROOT, folder / "ours.sock")))
         if Contender.RELEASE in contenders:
-            release.extract(folder)
+            extract(LAST_RELEASE, folder, "gossip", "lb")
             sockets[Contender.RELEASE] = stack.enter_context(_fork_server(folder, folder / "release.sock"))
         yield sockets
 

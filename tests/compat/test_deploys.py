@@ -5,15 +5,14 @@ import pytest
 from tests.compat.versions import program_of
 from tests.support.agents import OURS
 from tests.support.load import browsers
+from tests.support.releases import releases_since
 from tests.support.site import TIMEOUT
 
 pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.timeout(300),
     pytest.mark.needs("history"),
-    pytest.mark.parametrize(
-        "commit", ["432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07"]
-    ),
+    pytest.mark.parametrize("commit", releases_since("432d58f")),
 ]
 
 
@@ -41,5 +40,5 @@ def test_a_current_host_deploys_a_named_release_behind_a_released_balancer(site,
     site.add_balancer(flags=flags, program=program_of(commit, tmp_path / "released", "lb"))
     host, _ = site.add_hosts(2)
     log = deploy_under_load(site, host, "v2", "--release=v2")
-    knows_releases = commit in ("e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
+    knows_releases = commit in releases_since("e1f79a6")
     assert ("warning: lb-1: an earlier version" in log) is not knows_releases

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from gossip.cli.main import run
 from gossip.recording.framing import RecordingError
 from gossip.recording.recording import decode_recording
+from tests.support.releases import releases_since
 
 FILES = sorted((Path(__file__).parent / "files").glob("recording-*.recording"))
 
@@ -62,7 +63,7 @@ def test_recording_explains_why_the_member_failed(file, capsys):
             ]
 
 
-@pytest.mark.parametrize("version", ["2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07"])
+@pytest.mark.parametrize("version", releases_since("2a400aa"))
 def test_recording_of_a_release_replays_exactly(version, capsys):
     assert run(["sim", "replay-recording", str(FILES[0].with_name(f"recording-{version}.recording"))]) == 0
     assert "the final state and every effect match" in capsys.readouterr().out

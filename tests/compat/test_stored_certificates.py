@@ -12,6 +12,7 @@ from cryptography import x509
 from lb.certificates.automatic.storage import Storage
 from tests.compat.test_released import differences
 from tests.integration.lb.certificates.harness import started
+from tests.support.releases import releases_since
 
 FILES = Path(__file__).with_name("files")
 AUTHORITY = "https://10.0.0.200:14000/dir"
@@ -37,7 +38,7 @@ def test_copy_of_2a400aa_stays_in_use_and_is_reported(tmp_path, monkeypatch, has
     assert (served.names, served.not_after) == (certificate.names, leaf.not_valid_after_utc.timestamp())
 
 
-@pytest.fixture(params=["lb-a4489ae", "lb-5813b07"])
+@pytest.fixture(params=[f"lb-{commit}" for commit in releases_since("a4489ae")])
 def storage(request, tmp_path):
     """Provide a copy of a release's ACME files."""
     return Storage(shutil.copytree(FILES / request.param, tmp_path / request.param), AUTHORITY)
@@ -51,7 +52,8 @@ def stored(storage, name):
 
 @pytest.mark.parametrize("eab_kid", ["", "kid-1"])
 def test_acme_account_keeps_its_key_until_the_binding_changes(storage, eab_kid):
-    assert storage.account_key(eab_kid) == stored(storage, "account")["key"]
+    binding = stored(storage, "account").get("eab_kid", eab_kid)  # before 0.7.0, the file did not name it
+    assert storage.account_key(binding) == stored(storage, "account")["key"]
     assert storage.account_key("kid-2") != stored(storage, "account")["key"]
 
 

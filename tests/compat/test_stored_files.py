@@ -37,10 +37,13 @@ from lb.peers.cache import read_peer_cache
 from lb.peers.drain_store import DrainStore
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import ServerName
+from tests.support.releases import RELEASES, releases_since
 
 FILES = Path(__file__).parent / "files"
 SITES = sorted(FILES.glob("lb-*"))
-"""The directories that contain a haproxy.cfg. The files in `marked-*` are user-managed."""
+"""The directories that contain a haproxy.cfg."""
+MARKED = [f"marked-{commit}" for commit in ("81c6da5", *releases_since("a4489ae"))]
+"""The directories whose haproxy.cfg is user-managed."""
 
 SERVERS = {f"web-{number}": f"10.0.0.{number}" for number in (1, 3, 4)}
 
@@ -88,7 +91,13 @@ def test_a_tags_file_has_its_tags(version, more):
 
 @pytest.mark.parametrize(
     ("version", "clocks"),
-    [("db27e75", (3, 1, 2)), ("6cbb2d8", (4, 0, 1)), ("a4489ae", (6, 0, 1)), ("5813b07", (5, 0, 1))],
+    [
+        ("db27e75", (3, 1, 2)),
+        ("6cbb2d8", (4, 0, 1)),
+        ("a4489ae", (6, 0, 1)),
+        ("5813b07", (5, 0, 1)),
+        ("e339ba1", (7, 0, 1)),
+    ],
 )
 def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):
     saved = read_snapshot((FILES / f"snapshot-{version}").read_bytes(), rejoin=False).saved
@@ -143,7 +152,7 @@ def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
     assert site.read_good() == whole
 
 
-@of("marked-81c6da5", "marked-a4489ae", "marked-5813b07")
+@of(*MARKED)
 def test_managed_block_is_recognized_and_its_servers_are_restored(site):
     inherited = restore_servers(site, PlanConfig())
     assert inherited.origin is FileOrigin.SHARED
@@ -192,13 +201,8 @@ def test_lines_preserved_by_take_over_are_kept(site):
     "81c6da5",
     "432d58f",
     "2a400aa",
-    "db27e75",
-    "6cbb2d8",
-    "a4489ae",
-    "5813b07",
-    "marked-81c6da5",
-    "marked-a4489ae",
-    "marked-5813b07",
+    *releases_since("db27e75"),
+    *MARKED,
 )
 def test_the_worker_and_its_drained_servers_are_remembered(site):
     path = site.directory / ".lb.worker"
@@ -220,10 +224,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     "81c6da5",
     "432d58f",
     "2a400aa",
-    "db27e75",
-    "6cbb2d8",
-    "a4489ae",
-    "5813b07",
+    *releases_since("db27e75"),
     "marked-81c6da5",
 )
 def test_haproxy_started_by_the_previous_run_is_found(site):
@@ -245,13 +246,8 @@ def test_haproxy_started_by_the_previous_run_is_found(site):
     "81c6da5",
     "432d58f",
     "2a400aa",
-    "db27e75",
-    "6cbb2d8",
-    "a4489ae",
-    "5813b07",
-    "marked-81c6da5",
-    "marked-a4489ae",
-    "marked-5813b07",
+    *releases_since("db27e75"),
+    *MARKED,
 )
 def test_members_of_the_previous_run_are_contacted_again(site):
     path = site.directory / ".lb.members"
@@ -259,7 +255,7 @@ def test_members_of_the_previous_run_are_contacted_again(site):
     assert len(read_peer_cache(path)) == 3
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", *releases_since("db27e75"))
 def test_stored_operator_commands_still_apply(site):
     drains = DrainStore(site)
     drains.load()
@@ -272,7 +268,7 @@ def test_a_freeze_still_applies(site):
     assert read_freeze(site).reason in ("a person froze it", "an operator froze it")
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", *releases_since("db27e75"))
 def test_the_history_has_each_change_with_its_file(site):
     history = History(site.directory / FOLDER_NAME)
     entries = history.entries()
@@ -282,7 +278,7 @@ def test_the_history_has_each_change_with_its_file(site):
     assert history.content(entries[-1]) == site.read()
 
 
-@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
+@of("cc6e4a4", "81c6da5", "432d58f", "2a400aa", *releases_since("db27e75"))
 def test_stored_haproxy_start_command_is_read(site):
     path = site.directory / START_NAME
     path.chmod(0o600)
@@ -295,21 +291,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 8080, 100)], PlanConf
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize(
-    "version",
-    [
-        "088efd9",
-        "931629c",
-        "81c6da5",
-        "432d58f",
-        "2a400aa",
-        "e1f79a6",
-        "db27e75",
-        "6cbb2d8",
-        "a4489ae",
-        "5813b07",
-    ],
-)
+@pytest.mark.parametrize("version", ["088efd9", *RELEASES])
 def test_stored_template_renders_every_server(version, tmp_path):
     template = (FILES / f"template-{version}.j2").read_text()
     rendered = Renderer(RenderConfig(stats_bind="127.0.0.1:8404"), template).render(PLAN)

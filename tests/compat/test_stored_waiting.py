@@ -11,13 +11,18 @@ import pytest
 
 from lb.haproxy.config.managed_block import remove_managed_blocks
 from tests.support.load import HTTP_PORT
+from tests.support.releases import LAST_RELEASE, releases_since
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
+
+EARLIER_RELEASES = [
+    pytest.param(commit, marks=pytest.mark.system) for commit in releases_since("a4489ae")[:-1]
+]
 
 pytestmark = [
     pytest.mark.haproxy,
     pytest.mark.timeout(180),
-    pytest.mark.parametrize("version", [pytest.param("a4489ae", marks=pytest.mark.system), "5813b07"]),
+    pytest.mark.parametrize("version", [*EARLIER_RELEASES, LAST_RELEASE]),
 ]
 
 FILES = Path(__file__).with_name("files")

@@ -9,10 +9,10 @@ import pytest
 from tests.compat.versions import GOSSIP, agree, change_tags_and_query, program_of, replace
 from tests.support.agents import OURS, Agent, agents
 from tests.support.load import Http, Traffic
+from tests.support.releases import RELEASES
 from tests.support.site import BALANCER, STATIC, TIMEOUT, Balancer, Site
 from tests.support.waiting import eventually
 
-RELEASED = ("931629c", "81c6da5", "432d58f", "2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae", "5813b07")
 OLD_KEY, NEW_KEY = "AAECAwQFBgcICQoLDA0ODw==", "QUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUE="
 
 pytestmark = [pytest.mark.needs("history"), pytest.mark.timeout(180)]
@@ -39,9 +39,7 @@ def change_key(agent: Agent) -> None:
 
 
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
-    first, second, third, fourth, fifth, sixth, seventh, eighth, ninth = (
-        program_of(version, tmp_path / version) for version in RELEASED
-    )
+    first, second, third, fourth, *later = (program_of(version, tmp_path / version) for version in RELEASES)
     with agents(tmp_path) as cluster:
         running = [
             cluster.start(program, name, *options(tmp_path, name))
@@ -55,11 +53,7 @@ def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path
             (OURS, 1),
             (fourth, 0),
             (OURS, 0),
-            (fifth, 1),
-            (sixth, 1),
-            (seventh, 1),
-            (eighth, 1),
-            (ninth, 1),
+            *((program, 1) for program in later),
             (second, 1),
         ]
         for step, (program, number) in enumerate(steps):
@@ -112,7 +106,7 @@ def settle(balancer: Balancer, **states: str) -> None:
 
 @pytest.mark.haproxy
 @pytest.mark.parametrize(
-    "version", [RELEASED[-1], *(pytest.param(v, marks=pytest.mark.soak) for v in RELEASED[1:-1])]
+    "version", [RELEASES[-1], *(pytest.param(v, marks=pytest.mark.soak) for v in RELEASES[1:-1])]
 )
 @pytest.mark.parametrize("config", [None, USER_CONFIG], ids=["generated file", "user-managed file"])
 def test_a_balancer_is_upgraded_and_rolled_back_under_load(
@@ -137,7 +131,7 @@ def test_a_balancer_is_upgraded_and_rolled_back_under_load(
 
 
 @pytest.mark.haproxy
-@pytest.mark.parametrize("version", RELEASED[1:])
+@pytest.mark.parametrize("version", RELEASES[1:])
 def test_balancers_of_two_versions_drain_a_server_together(site: Site, version: str) -> None:
     released = program_of(version, site.folder / "released", "lb")
     old, new = site.add_balancer(flags=OLD_FLAGS, program=released), site.add_balancer(flags=OLD_FLAGS)

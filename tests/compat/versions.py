@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from gossip.errors import ConfigError
 from tests.support.agents import Agent, Agents
-from tests.support.paths import ROOT
+from tests.support.releases import extract
 from tests.support.waiting import eventually
 
 NOT_YET = (3, 14)
@@ -30,14 +31,10 @@ def program_of(commit: str, folder: Path, package: str = "gossip") -> tuple[str,
         pytest.skip(f"VERSION {commit} DOES NOT START ON PYTHON 3.14")
     if package == "lb" and not hasattr(os, "pidfd_open"):
         pytest.skip(f"VERSION {commit} NEEDS os.pidfd_open, WHICH THIS PYTHON WAS BUILT WITHOUT")
-    packages = dict.fromkeys(("gossip", package))
-    done = subprocess.run(
-        ["git", "-C", str(ROOT), "archive", commit, *packages], capture_output=True, check=False
-    )
-    if done.returncode:
-        pytest.skip(f"VERSION {commit} IS NOT IN THE HISTORY: {done.stderr.decode().strip()}")
-    folder.mkdir(exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=done.stdout, check=True)
+    try:
+        extract(commit, folder, "gossip", package)
+    except ConfigError as error:
+        pytest.skip(str(error))
     # -P keeps the current directory's package off the path
     python = ("env", f"PYTHONPATH={folder}", sys.executable, "-P")
     where = subprocess.run(

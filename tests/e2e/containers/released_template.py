@@ -6,9 +6,9 @@ from pathlib import Path
 
 from tests.e2e.containers.engine import ROOT, Address
 from tests.support.certificates import client_context, issue, write_like_certbot
+from tests.support.releases import LAST_RELEASE
 from tests.support.urls import urlopen
 
-LAST_RELEASE = "5813b07"
 HTTPS_SETTINGS = '[lb.https]\ncertificates = "/etc/letsencrypt/live"\nlisten = [":8443"]\nredirect = false\n'
 _NAME = "shop.example.com"
 _HEADER = "X-Custom-Template"

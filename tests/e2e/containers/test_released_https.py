@@ -3,7 +3,6 @@
 Clients that verify the certificate send GETs and POSTs during each step. Others expect the redirect to HTTPS.
 """
 
-import shutil
 import ssl
 import sys
 from collections import Counter
@@ -21,15 +20,14 @@ from tests.e2e.containers.engine import BASES, SHOWN_LOG_LINES, Images
 from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import FOLDER, are_members, install_version
 from tests.e2e.containers.readme_site import DEPLOY, apply_diff, write_plain_shop
+from tests.e2e.containers.released_site import build_released, use_released_readme
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import COMPOSE_PAGE, SwarmSite
 from tests.e2e.containers.test_package_operations import Site, released_site, replace_key  # noqa: F401
-from tests.e2e.containers.test_released_images import build_released
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
 from tests.support.load import Exchange, Http, Load, LostError, Traffic
-from tests.support.paths import ROOT
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -53,7 +51,6 @@ acme_ca_file = "/etc/gossip/ca.pem"
 [lb.routes]
 "{SHOP}" = "{{backend}}"
 """
-RELEASED_README = ROOT / "tests/compat/files/readme-5813b07"
 TEST_AUTHORITY = """services:
   haproxy:
     environment: {{GOSSIP_LB_ACME_DIRECTORY: "{url}", GOSSIP_LB_ACME_CA_FILE: /ca.pem}}
@@ -177,8 +174,8 @@ def test_released_readme_site_upgrades_with_its_files_unchanged(images, compose_
     released = build_released(images, tmp_path_factory.mktemp("released"), "agent", "haproxy")
     project = tmp_path_factory.mktemp("home") / "shop"
     write_plain_shop(project)
-    shutil.copy(RELEASED_README / "compose.yaml", project)
-    apply_diff(project / "compose.yaml", (RELEASED_README / "https.diff").read_text())
+    use_released_readme(project)
+    apply_diff(project / "lb/lb.toml", (project / "https.diff").read_text())
     with docker_hosts(1) as rig, authority_on(rig, project.with_name("pebble")) as authority:
         (project / "ca.pem").write_bytes(ROOT_CA.pem)
         (project / "compose.override.yaml").write_text(TEST_AUTHORITY.format(url=authority.url))

@@ -11,12 +11,12 @@ import pytest
 from gossip.version import RELEASE
 from lb.demo.load import Tally
 from tests.e2e.containers.build import build_dockerfile
-from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
+from tests.e2e.containers.engine import ROOT, ComposeSite, Images
 from tests.e2e.containers.load import requests_within
 from tests.e2e.containers.own_images import wait_for_agent
+from tests.e2e.containers.released_site import build_released
 from tests.e2e.containers.released_template import (
     HTTPS_SETTINGS,
-    LAST_RELEASE,
     custom_template,
     serves_certificate,
     uses_custom_template,
@@ -24,6 +24,7 @@ from tests.e2e.containers.released_template import (
 )
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.soak_harness import report
+from tests.support.releases import LAST_VERSION
 from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
@@ -52,18 +53,6 @@ def test_released_dockerfile_builds_serves_and_leaves(
         assert balancer.members()[container.id] == "left"
 
 
-def build_released(images: Images, folder: Path, *targets: str) -> str:
-    """Unpack the last release into `folder`, build its images, and return the prefix of their names."""
-    run(["git", "archive", "-o", f"{folder}/release.tar", LAST_RELEASE])
-    run(["tar", "-xf", f"{folder}/release.tar", "-C", str(folder)])
-    prefix = f"{images.prefix}-{LAST_RELEASE}"
-    for target in targets:
-        images.build(
-            target, tag=f"{prefix}-{target}", file=f"{folder}/images/Dockerfile", context=str(folder)
-        )
-    return prefix
-
-
 def versions(site: ComposeSite) -> set[str]:
     containers = (site.container("haproxy"), *site.containers("web"))
     return {each.execute("gossip", "--version").split()[0].partition("+")[0] for each in containers}
@@ -81,7 +70,7 @@ def test_upgrade_fails_requests_only_while_the_single_balancer_is_replaced(
         site.environment["IMAGE_PREFIX"] = released
         site.up(web=3)
         eventually(lambda: is_served_by(site, names(site)), what="the released site serves")
-        assert versions(site) == {"0.6.0"}
+        assert versions(site) == {LAST_VERSION}
         site.environment["IMAGE_PREFIX"] = images.prefix
         for service in order:
             upgrades[service](site, images)

@@ -1,31 +1,31 @@
-"""The README's site and the `update` script of 0.6.0 work with today's images and script."""
-
-import shutil
+"""The README's site and the `update` script of each release work with today's images and script."""
 
 import pytest
 
 from tests.e2e.containers.engine import ROOT
-from tests.e2e.containers.readme_site import AGENT_LINES, Reader, write_plain_shop
+from tests.e2e.containers.readme_site import Reader, write_plain_shop
+from tests.e2e.containers.released_site import use_released_readme
 from tests.e2e.containers.site import names
 from tests.support.load import REQUEST_TIMEOUT, Http, Load, Traffic
+from tests.support.releases import releases_since
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
 FILES = ROOT / "tests/compat/files"
 
 
-def test_released_site_is_updated_by_both_scripts(new_site, images, compose_v2, tmp_path):
+@pytest.mark.parametrize("commit", releases_since("5813b07"))
+def test_released_site_is_updated_by_both_scripts(new_site, images, compose_v2, tmp_path, commit):
     folder = tmp_path / "shop"
     write_plain_shop(folder)
-    shutil.copy(FILES / "readme-5813b07/compose.yaml", folder)
+    use_released_readme(folder, FILES / f"readme-{commit}")
     traffic = [Traffic(method, 10, Http(method)) for method in ("GET", "POST")]
     with new_site() as site:
         site.use_plugin(compose_v2)
         reader = Reader(site, images, folder)
-        reader.edit("Dockerfile", AGENT_LINES, (FILES / "readme-5813b07/Dockerfile.lines").read_text())
         reader.start(1)
         with Load([site.container("haproxy").address], traffic, REQUEST_TIMEOUT) as load:
-            for script in (FILES / "update-5813b07", ROOT / "deploy/compose/update"):
+            for script in (FILES / f"update-{commit}", ROOT / "deploy/compose/update"):
                 old = names(site)
                 reader.type(f"{script} web --check / --soak 2s")
                 assert names(site).isdisjoint(old)

@@ -6,13 +6,10 @@ import pytest
 
 from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
+from tests.support.releases import LAST_RELEASE, releases_since
 from tests.support.waiting import eventually
 
-LAST_RELEASE = "5813b07"
-EARLIER_RELEASES = [
-    pytest.param(commit, marks=pytest.mark.soak)
-    for commit in ("2a400aa", "e1f79a6", "db27e75", "6cbb2d8", "a4489ae")
-]
+EARLIER_RELEASES = [pytest.param(commit, marks=pytest.mark.soak) for commit in releases_since("2a400aa")[:-1]]
 KEY = "-encrypt=AAECAwQFBgcICQoLDA0ODw=="
 
 pytestmark = [pytest.mark.serf, pytest.mark.needs("history"), pytest.mark.timeout(180)]

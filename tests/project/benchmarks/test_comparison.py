@@ -18,6 +18,7 @@ from benchmarks.comparison.plans import ALONE, PLANS, select
 from benchmarks.comparison.results import Origin, Results, Row, TrialResult
 from benchmarks.comparison.scenarios import SAMPLES
 from benchmarks.comparison.trial import Trial
+from tests.support.releases import LAST_VERSION
 
 ORIGIN = Origin("2026-01-05", "abc1234", "2 cores")
 OUR_LINE = (
@@ -184,7 +185,7 @@ def test_guard_reports_a_lasting_change_but_not_noise(measured, ours, problem):
 def test_peer_of_the_guard_is_the_release_and_not_the_working_tree(tmp_path):
     program = release.install(tmp_path)
     for each in (program, f"{program}-lb"):
-        assert subprocess.check_output([each, "--version"], text=True).startswith("0.6.0")
+        assert subprocess.check_output([each, "--version"], text=True).startswith(LAST_VERSION)
 
 
 def test_run_rewrites_only_its_own_section_of_the_results_page(measured, tmp_path):
