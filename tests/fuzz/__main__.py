@@ -2,13 +2,14 @@
 
 Each target runs in its own process with time and memory limits, and prints one summary line. Corpora and
 findings are stored in ``.fuzz``, so that the next run continues from them. The exit code is 1 if there are
-any findings.
+any findings, or if a target has tried no input.
 """
 
 import os
 import re
 import subprocess
 import sys
+from math import ceil
 from pathlib import Path
 from time import monotonic
 
@@ -30,7 +31,7 @@ def fuzz(name: str, seconds: int) -> tuple[int, int, int]:
     """Fuzz a target; return how many inputs were tried, the megabytes used, and the number of findings."""
     folder, end, tried, memory = FOLDER / name, monotonic() + seconds, 0, 0
     folder.mkdir(parents=True, exist_ok=True)
-    while (left := int(end - monotonic())) > 0:
+    while (left := ceil(end - monotonic())) > 0:
         flags = (
             f"-max_total_time={left}",
             f"-rss_limit_mb={MEMORY_MB}",
@@ -50,6 +51,8 @@ def fuzz(name: str, seconds: int) -> tuple[int, int, int]:
             output = log.read()
             tried += max(map(int, TRIED.findall(output)), default=0)
             memory = max(memory, *map(int, MEGABYTES.findall(output)), 0)
+        if not tried:
+            break  # the fuzzer cannot start
         if done == 0:
             break  # time is up; any other exit means an input hit a limit, so restart for the remaining time
     return tried, memory, sum(not path.suffix for path in (folder / "findings").glob("*"))
@@ -58,14 +61,17 @@ def fuzz(name: str, seconds: int) -> tuple[int, int, int]:
 def main(names: list[str]) -> int:
     """Fuzz the targets in `names`, or all targets if `names` is empty."""
     seconds = int(os.environ.get("FUZZ_SECONDS", "60"))
-    total = 0
+    has_failed = False
     for name in names or TARGETS:
         tried, memory, findings = fuzz(name, seconds)
-        total += findings
-        where = f": see {(FOLDER / name / 'findings').relative_to(ROOT)}" if findings else ""
+        where = ""
+        if findings or not tried:
+            has_failed = True
+            details = FOLDER / name / ("findings" if findings else "log")
+            where = f": see {os.path.relpath(details)}"
         sys.stdout.write(f"{name:22} {tried:9,} inputs {memory:5} MB {findings:3} findings{where}\n")
         sys.stdout.flush()
-    return 1 if total else 0
+    return 1 if has_failed else 0
 
 
 if __name__ == "__main__":
