@@ -2,14 +2,14 @@
 
 from math import inf
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Reason, Topic
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
-from lb.policy.rules import CONFIRMATION_TIME, FIRST_CHECK_TIME, STOP_TIME
+from lb.policy.rules import CONFIRMATION_TIME, FIRST_CHECK_TIME, STALE_CHECK_TIME, STOP_TIME
 from lb.policy.server_set import SLOW_POLL_INTERVAL, SettleConfig
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration
 
@@ -53,6 +53,8 @@ class CheckedBalancer(Balancer):
         self.agreed = {}
         self.listed_at = {}
         self.left_at = {}
+        self.changed_at = {}
+        self.outlived = set()  # failed members whose servers have passed a health check since
         super().__init__()
         if seeded:
             self.statuses |= dict.fromkeys(seeded, MemberStatus.NONE)
@@ -62,6 +64,9 @@ class CheckedBalancer(Balancer):
     def tell(self, member, status, asked):
         if self.statuses.get(member) is FAILED and status is LEAVING:
             return  # gossip never reports this transition
+        if status is not self.statuses.get(member):
+            self.changed_at[member] = self.now
+            self.outlived.discard(member)
         is_gone = status is LEFT or (status is ALIVE and asked is None)
         self.left_at[member] = self.now if is_gone else -inf
         if status is ALIVE:
@@ -122,9 +127,25 @@ class CheckedBalancer(Balancer):
         word = self.health_of(member)
         return Health.DOWN if member in self.unresponsive and word is not Health.REFUSED else word
 
+    def note_outliving(self, member):
+        if self.health_of(member) is Health.UP:
+            self.outlived.add(member)
+        elif self.health_of(member) in DOWN and self.now < self.changed_at[member] + STALE_CHECK_TIME:
+            self.outlived.discard(member)  # the passed check was older than the failure
+
+    def may_be_cut_off_from(self, member):
+        if not self.others:
+            return True
+        stopped_with_agent = self.statuses.get(member) is FAILED and member not in self.outlived
+        if stopped_with_agent and self.health_of(member) is Health.REFUSED:
+            return False  # the refusal shows that the network works
+        return self.lost > self.others + 1
+
     def hear_haproxy(self, servers):
-        is_cut_off = self.lost > self.others + 1 or not self.others
         for member in MEMBERS:
+            if self.statuses.get(member) is FAILED and member in servers:
+                self.note_outliving(member)
+            is_cut_off = self.may_be_cut_off_from(member)
             is_missing = self.statuses.get(member) in (FAILED, MemberStatus.NONE) and member in servers
             if not is_missing or is_cut_off or self.effective_health(member) in (Health.UP, Health.UNKNOWN):
                 self.agreed.pop(member, None)
@@ -213,6 +234,14 @@ def play(steps, seeded=()):
 
 
 @given(STORIES, st.sampled_from([(), tuple(MEMBERS[1:4])]))
+@example([("lose", 5), ("see", "web-1", FAILED, 0), ("advance", 1.0)], ())
+@example(
+    [
+        *[("lose", 5), ("up", set(MEMBERS)), ("see", "web-1", FAILED, 0), ("advance", 6.0)],
+        *[("up", None), ("advance", 6.0)],  # the server stops long after its agent
+    ],
+    (),
+)
 def test_every_decision_follows_the_rules(steps, seeded):
     play(steps, seeded)
 
