@@ -420,6 +420,16 @@ async def test_first_orders_share_a_binding_that_works_once(site, authority) -> 
     await site.obtain(SHOP, API, eab_kid="kid", eab_key=KEY)
 
 
+async def test_account_follows_the_binding_and_the_address(site, authority) -> None:
+    authority.bindings = {"new": SECRET}
+    old_key = JWK.load(site.storage.account_key("old").encode())
+    authority.add_order(old_key.public_key(), SHOP)
+    await site.update_account(eab_kid="new", eab_key=KEY)
+    await site.update_account(eab_kid="new", eab_key=KEY, email=f"second@{SHOP}")
+    _, new = authority.accounts.values()
+    assert new.contact == [f"mailto:second@{SHOP}"]
+
+
 @slow
 async def test_new_binding_makes_a_new_account_and_a_typo_loses_none(site, authority, caplog) -> None:
     authority.bindings = {"old": SECRET, "new": SECRET}
@@ -463,7 +473,6 @@ async def test_retry_replaces_a_deleted_certificate(site, authority) -> None:
         await eventually_async(site.has_newest_certificate)
 
 
-@slow
 async def test_running_task_does_not_restore_a_deleted_key(site, authority) -> None:
     def delete_files(resource: str) -> None:
         if resource == "renewal-info" and len(authority.issued) == 1:

@@ -68,3 +68,19 @@ def test_an_outage_is_counted_and_hides_no_other_failure(site):
     assert len(outage) == 5
     assert "path=/close" in other
     assert summary.startswith('"more requests failed" left_out=95 backend=empty')
+
+
+def test_filter_renews_its_budget_in_each_period(tmp_path):
+    def fail_and_read_later_periods():
+        process.stdin.write(b"lb:failed 0 SC 503 web <NOSRV> GET shop /\n" * 50)
+        process.stdin.flush()
+        return log.read_text().split("more requests failed")[1:]
+
+    code = "from lb.haproxy.process import log_filter; log_filter.PERIOD = 0.1; log_filter.main()"
+    log = tmp_path / "log"
+    with (
+        log.open("w") as output,
+        subprocess.Popen([sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=output) as process,
+    ):
+        eventually(lambda: len(fail_and_read_later_periods()) >= 2)
+        assert '"request failed"' in fail_and_read_later_periods()[0]

@@ -25,6 +25,7 @@ from lb.haproxy.render.table_key import keys_of
 from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
+from lb.site.host_facts import validator_of
 from lb.site.load import prepare_site
 from lb.site.model import Site
 from tests.integration.lb.site.site_harness import AUTHORITY, NOTHING, SHOP, Host
@@ -208,12 +209,36 @@ PASSED_ON = {
 }
 """Keys that other components read from the `Site`: a value, the attribute, and the attribute's value."""
 
-NEED_A_PROCESS = {
-    *("start_haproxy", "stop_haproxy_on_exit", "take_over", "haproxy_binary", "stop_timeout", "settle_max"),
-    *("validate_command", "validate_timeout", "runtime_timeout", "reload_timeout", "https.retired_hosts"),
-    *("acme_email", "acme_directory", "acme_ca_file", "acme_eab_kid", "acme_eab_key", "acme_eab_key_file"),
+EAB_KEY = "k" * 43
+ACME = {"acme_email": f"ops@{SHOP}", "https.listen": ["127.0.0.1:443"]}
+BOUND = ACME | {"acme_eab_kid": "kid"}
+OF_CERTIFICATES = {
+    "acme_email": (f"odd@{SHOP}", "acme.email", ACME),
+    "acme_directory": ("https://odd.invalid/dir", "acme.directory_url", ACME),
+    "acme_ca_file": ("$DIR/certs/shop.pem", "acme.ca_file", ACME),
+    "acme_eab_kid": ("odd", "acme.eab_kid", ACME | {"acme_eab_key_file": "$DIR/eab.key"}),
+    "acme_eab_key": (EAB_KEY, "acme.eab_key", BOUND),
+    "acme_eab_key_file": ("$DIR/eab.key", "acme.eab_key_file", BOUND),
+    "https.retired_hosts": (["old.example"], "retired_hosts", HTTPS),
 }
-"""Keys whose effect shows only in a running load balancer."""
+"""A value, the attribute of `CertificateSettings` that gets it, and the other settings that it needs."""
+
+OF_VALIDATOR = {
+    "haproxy_binary": ("/opt/odd", "command", ("/opt/odd", "-c", "-f", "{file}")),
+    "validate_command": (["odd", "{file}"], "command", ("odd", "{file}")),
+    "validate_timeout": ("17s", "timeout", 17),
+}
+
+NEED_A_PROCESS = {
+    "start_haproxy": "daemon/test_daemon.py",
+    "stop_haproxy_on_exit": "daemon/test_daemon.py",
+    "take_over": "daemon/test_current_site.py",
+    "stop_timeout": "haproxy/test_stop_timeout.py",
+    "settle_max": "daemon/test_timeouts.py",
+    "runtime_timeout": "daemon/test_timeouts.py",
+    "reload_timeout": "daemon/test_timeouts.py",
+}
+"""Keys whose effect shows only in a running load balancer, and the file that tests it in `make test`."""
 OBSOLETE = {"arrive_calm", "join_wait"}
 
 
@@ -244,6 +269,7 @@ def directory(tmp_path_factory) -> Path:
     host.write("certs/shop.pem", issue(SHOP).combined)
     host.write("other/odd.pem", issue("odd.example").combined)
     host.write("account.key", issue().key)
+    host.write("eab.key", EAB_KEY)
     return host.directory
 
 
@@ -282,7 +308,7 @@ def test_every_declared_key_has_a_row():
     declared |= {f"https.{key}" for key in keys_of(HttpsSettings)}
     declared |= {f"backend.{name}.{key}" for name, key in backend_keys()}
     rendered = {key for _, key, _ in (case.values for case in cases())}
-    assert declared == {*rendered, *PASSED_ON, *NEED_A_PROCESS, *OBSOLETE}
+    assert declared == {*rendered, *PASSED_ON, *OF_CERTIFICATES, *OF_VALIDATOR, *NEED_A_PROCESS, *OBSOLETE}
 
 
 @pytest.mark.parametrize(("backend", "key", "row"), list(cases()))
@@ -319,3 +345,16 @@ def test_backend_turns_a_general_key_off(directory, general, off):
 def test_key_reaches_the_component_that_uses_it(directory, key):
     value, attribute, expected = PASSED_ON[key]
     assert attrgetter(attribute)(load(directory, toml({key: value}))) == expected
+
+
+@pytest.mark.parametrize("key", OF_CERTIFICATES)
+def test_key_reaches_the_certificate_service(directory, key):
+    value, attribute, given = OF_CERTIFICATES[key]
+    found = attrgetter(attribute)(load(directory, toml(given | {key: value})).certificates.settings)
+    assert inline_text(found).replace(str(directory), "$DIR") == inline_text(value)
+
+
+@pytest.mark.parametrize("key", OF_VALIDATOR)
+def test_key_reaches_the_validator(directory, key):
+    value, attribute, expected = OF_VALIDATOR[key]
+    assert getattr(validator_of(load(directory, toml({key: value})).settings), attribute) == expected
