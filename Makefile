@@ -13,7 +13,7 @@ PYTEST = $(BIN)/python -m pytest -q $(REQUIRE)
 BY_FILE := --dist loadfile --no-loadscope-reorder
 TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 
-.PHONY: help demo quick test test-system fmt check coverage haproxy-versions peers system-peers page-peers lock clean
+.PHONY: help demo quick properties test test-system fmt check coverage haproxy-versions peers system-peers page-peers lock clean
 .PHONY: run-unit-tests run-short-tests run-tests run-system-tests run-site-tests build-images
 
 help:  ## list the targets
@@ -25,6 +25,10 @@ demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most
 
 quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
 	@$(TOGETHER) check run-unit-tests
+
+# Naming the files saves the import of all other tests.
+properties: $(VENV)/ready  ## the property-based tests of the protocol and the load balancer; needs only Python
+	$(PYTEST) -n 2 --level unit,simulation -m hypothesis $$(grep -rl --include='test_*.py' hypothesis tests/unit)
 
 test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; needs only the distribution's packages
 	@$(TOGETHER) check run-short-tests run-tests
