@@ -4,22 +4,12 @@ from collections.abc import Iterator, Sequence
 
 from lb.haproxy.check_trial import has_plain_check, passes, try_check
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.config.proxy import CheckRequest, Proxy
+from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.render.lint import CheckAdvice
 from lb.policy.view import Servers
 from lb.site.verify import Finding
 
 _REDIRECTS = range(300, 400)
-
-
-def check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[Finding]:
-    """Warn about each backend that has an HTTP health check although it may be a gRPC service."""
-    for name in backends:
-        proxy = rendered.proxies.get(name)
-        if proxy is not None and proxy.check_request is not None and _may_be_grpc(proxy):
-            advice = f'for gRPC, set health_check = "" in [lb.backend.{name}], or remove "option httpchk"'
-            what = f"backend {name} speaks only HTTP/2 and has an HTTP health check, which gRPC servers fail"
-            yield Finding(what, notes=(advice,), is_warning=True)
 
 
 def try_health_checks(
@@ -33,12 +23,6 @@ def try_health_checks(
         addresses = [server.address for server in sorted(own, key=lambda server: not server.is_usable)]
         if request is not None and addresses:
             yield _summarize(backend, request, try_check(request, addresses), advice)
-
-
-def _may_be_grpc(proxy: Proxy) -> bool:
-    options = proxy.default_options
-    has_own_check = proxy.find("http-check", "expect") is not None or "port" in options
-    return "h2" in options and not has_own_check
 
 
 def _summarize(

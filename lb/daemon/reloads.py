@@ -25,6 +25,7 @@ from lb.daemon.current_site import CurrentSite
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.settings.loader import Settings
 from lb.settings.locations import RELOAD_PATH
+from lb.site.advice import advice_lines
 from lb.site.reload import reloaded_settings
 
 log = logging.getLogger("lb")
@@ -74,7 +75,8 @@ class Reloads:
         self._file = fresh.file
         if self._source.log_handler is not None:
             self._source.log_handler.setLevel(LEVELS[fresh.agent.log_level])
-        warnings = (*fresh.warnings, *result.warnings)
+        advice = await trio.to_thread.run_sync(advice_lines, self._current.site)
+        warnings = (*fresh.warnings, *result.warnings, *advice)
         for warning in warnings:
             log.warning(warning)
         return result._replace(warnings=warnings, pending=await wait_until_applied(self._applier))

@@ -11,7 +11,7 @@ from lb.settings.locations import RELOAD_PATH
 from tests.integration.lb.daemon.daemon_harness import records, request, running
 from tests.integration.lb.run_harness import lb_config, settings_of
 from tests.integration.lb.user_config_harness import FLAGS, write
-from tests.support.real_haproxy import HAProxySite
+from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -67,3 +67,24 @@ async def test_a_reload_returns_all_warnings_and_rejects_the_loss_of_its_setting
         preview = await request(site, RELOAD_PATH)
         assert f"cannot read {file}" in preview["rejected"]
         assert preview["file"] == str(file)
+
+
+async def test_a_reload_warns_about_routes_backends_and_certificates_as_the_check_does(site) -> None:
+    settings = settings_of(lb_config(site))
+    async with running(site, SettingsSource(lambda _: settings)) as scene:
+        await scene.runs()
+        assert (await scene.agent.reloader.reload()).warnings == ()
+        (certificates := site.directory / "no-certificates").mkdir()
+        config = lb_config(
+            site,
+            routes={"*": "web", "shop.example.com": "web", "/static": "static"},
+            backend={"web": {"lines": ["default-server proto h2 inter 10s"], "health_check": "/"}},
+            wait_for_server="5s",
+            https={"certificates": str(certificates), "listen": [f"{HOST}:{free_port()}"]},
+        )
+        settings = settings_of(config)
+        route, protocol, waiting, certificate = (await scene.agent.reloader.reload()).warnings
+        assert 'add the route "shop.example.com/static"' in route
+        assert "which gRPC servers fail" in protocol
+        assert waiting.startswith("wait_for_server in backend web")
+        assert "has no certificate yet" in certificate

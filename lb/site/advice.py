@@ -1,0 +1,74 @@
+"""Finds settings that work, but probably not as the operator intended.
+
+``gossip-lb check`` and a reload both print these warnings.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.render.lint import waiting_notes
+from lb.haproxy.render.routes import ALL, parse_route_table
+from lb.haproxy.render.template_check import sample
+from lb.site.model import Site
+from lb.site.verify import Finding, check_certificates
+from lb.status.backends import named
+
+
+def advise(site: Site) -> Iterator[Finding]:
+    """Yield the warnings about the routes and backends of `site`."""
+    plan = sample(site.plan)
+    yield from _check_routes(site.settings.routes)
+    yield from _check_protocols(parse_config(site.renderer.render(plan)), site.settings.backends)
+    yield from (Finding(note, is_warning=True) for note in waiting_notes(site.renderer, plan))
+
+
+def advice_lines(site: Site) -> list[str]:
+    """Return one line for each warning about the routes, backends and certificates of `site`."""
+    findings = list(advise(site))
+    if site.certificates is not None:
+        findings += check_certificates(site.settings, site.certificates)
+    return ["; ".join((each.what, *each.notes)) for each in findings if each.is_warning]
+
+
+def _check_routes(table: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield a warning for each path route whose requests reach another backend on a more specific host.
+
+    Such a route does not apply to that host, because the host's own routes take precedence.
+    """
+    hosts: dict[str, dict[str, str]] = {}
+    for route, backend in parse_route_table(table).items():
+        host, slash, path = route.partition("/")
+        hosts.setdefault(host, {})[slash + path] = backend
+    for wildcard in (host for host in hosts if host.startswith(ALL)):
+        covered = [host for host in hosts if host != wildcard and host.endswith(wildcard.removeprefix(ALL))]
+        for path, backend in hosts[wildcard].items():
+            if hiding := [host for host in covered if _hides(hosts[host], path, backend)]:
+                route = path if wildcard == ALL else wildcard + path
+                what = f"the route {route} does not apply to {named(hiding)}: a host's own routes come first"
+                advice = f'add the route "{hiding[0]}{path}" with the backend that should get these requests'
+                yield Finding(what, notes=(advice,), is_warning=True)
+
+
+def _hides(backends_by_path: Mapping[str, str], path: str, backend: str) -> bool:
+    """Return whether one host's routes send `path` to another backend, although they do not name `path`."""
+    matching = [own for own in backends_by_path if f"{path}/".startswith(f"{own}/")]
+    if not path or not matching or path in matching:
+        return False
+    return backends_by_path[max(matching, key=len)] != backend
+
+
+def _check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[Finding]:
+    """Warn about each backend that has an HTTP health check although it may be a gRPC service."""
+    for name in backends:
+        proxy = rendered.proxies.get(name)
+        if proxy is not None and proxy.check_request is not None and _may_be_grpc(proxy):
+            advice = f'for gRPC, set health_check = "" in [lb.backend.{name}], or remove "option httpchk"'
+            what = f"backend {name} speaks only HTTP/2 and has an HTTP health check, which gRPC servers fail"
+            yield Finding(what, notes=(advice,), is_warning=True)
+
+
+def _may_be_grpc(proxy: Proxy) -> bool:
+    options = proxy.default_options
+    has_own_check = proxy.find("http-check", "expect") is not None or "port" in options
+    return "h2" in options and not has_own_check
