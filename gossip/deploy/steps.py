@@ -392,6 +392,7 @@ class Steps:
             await self.host.sleep(SOAK_INTERVAL)
         for backend in soak.totals:
             self.say(soak.describe(backend))
+        self.log_warnings(poll)
         for warning in soak.warnings():
             self.warn(warning)
 

@@ -122,7 +122,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     check_headers: tuple[tuple[str, str], ...] = ()  # of the health check, with `Question.SERVERS`
     fails_requests: bool = False  # with `Verdict.UNHEALTHY`: the server is ejected, although its check passes
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
-    is_sticky: bool = False  # whether `Replacement.old` has a sticky cookie
+    is_sticky: bool = False  # whether a cookie, a stick table or a hash keeps clients on `Replacement.old`
     has_clients: bool = False  # whether its backend has active clients, which all end up on the release
 
 

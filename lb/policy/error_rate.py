@@ -124,6 +124,14 @@ class ErrorRates:
         """
         return self._open.get(server, _NOTHING_OPEN).waiting
 
+    def has_streams(self, name: ServerName, server: ServerView) -> bool:
+        """Return whether a request is open after its response header: a WebSocket, event stream or download.
+
+        An abandoned request may still count as waiting. It then hides one stream, but never a WebSocket.
+        """
+        still_open = self._open.get(name, _NOTHING_OPEN)
+        return still_open.tunnels > 0 or server.requests - server.queued > still_open.waiting
+
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
         servers = [name for name in servers if name in self._totals]

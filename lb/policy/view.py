@@ -148,6 +148,7 @@ class ServerView(Struct, frozen=True, gc=False):
     is_excluded: bool = False  # it would get no requests even if it were undrained
     has_cookie: bool = False  # clients with its persistence cookie reach it even while it is drained
     has_upgrades: bool = False  # it has sent a 1xx response, so its requests may be WebSockets
+    queued: int = 0  # the `requests` that have not been sent to the server yet
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
     old_requests: int = 0  # in flight in processes that a reload has replaced
     check_interval: float = 2.0  # seconds from the end of a health check to the start of the next

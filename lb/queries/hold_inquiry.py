@@ -33,7 +33,7 @@ from lb.queries.backend_hosts import Snapshot
 from lb.queries.drain_progress import DrainProgress
 from lb.queries.leaves import RELEASE_TIME
 from lb.queries.release_history import OldFault
-from lb.queries.replacement import Baseline, baseline, named_servers
+from lb.queries.replacement import CLIENTS_STAY, Baseline, baseline, can_move_clients, named_servers
 from lb.queries.seen_deploys import SeenDeploy, SeenDeploys
 from lb.queries.turn_report import cancel_report, rejection, turn_report
 
@@ -259,7 +259,11 @@ class HoldInquiry:
             self._baselines[backend] = baseline(backend, sticky, snapshot)
         accepted = [each.full_name for each in named_servers(step.accepted, member, snapshot)]
         report = self._use_report(subject, None, views, snapshot, accepted)
-        self.outdated = sticky if report.verdict is Verdict.YES else ()
+        rates = snapshot.error_rates
+        movable = [each for each in sticky if each in self.outdated or can_move_clients(each, views, rates)]
+        self.outdated = movable if report.verdict is Verdict.YES else ()
+        if movable != sticky:
+            report = replace(report, warning=CLIENTS_STAY)
         has_clients = any(each.has_clients for each in self._baselines.values())
         return replace(report, is_sticky=bool(sticky), has_clients=has_clients)
 

@@ -2,7 +2,11 @@
 
 Sticky clients stay on their servers, so a new container might get no request. The old container is therefore
 *outdated* during the soak: it keeps running, but its clients move to other servers. It returns to rotation by
-itself if the new container fails, leaves or stops sending queries. This module does no I/O.
+itself if the new container fails, leaves or stops sending queries.
+
+A WebSocket or an event stream cannot move, and its client's other requests may need the same session. The
+load balancer can only move all clients of a server, so they all stay while it has such a connection. This
+module does no I/O.
 """
 
 from collections.abc import Collection, Iterable
@@ -10,12 +14,15 @@ from typing import NamedTuple
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts
 from gossip.drain.holds import Target
+from lb.policy.error_rate import ErrorRates
 from lb.policy.members import MemberState
 from lb.policy.plan import Server
+from lb.policy.view import Servers
 from lb.queries.backend_hosts import Snapshot
 
 BASELINE_WINDOW = 60.0
 """Seconds without a request after which a backend counts as having no clients."""
+CLIENTS_STAY = "the soak ran without the old container's sticky clients: a WebSocket or stream is open there"
 
 
 def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapshot) -> list[Server]:
@@ -28,6 +35,16 @@ def named_servers(names: Collection[str], asking: MemberState, snapshot: Snapsho
         return server.member in names
 
     return list(filter(is_named, snapshot.decisions.plan.servers))
+
+
+def can_move_clients(server: Server, views: Servers, rates: ErrorRates) -> bool:
+    """Return whether `server` has no lasting connection. Requests that await a response do not matter."""
+    view = views.get(server.full_name)
+    if view is None:
+        return True
+    if view.old_requests:  # they have outlasted a reload
+        return False
+    return not rates.has_streams(server.full_name, view)
 
 
 class Baseline(NamedTuple):

@@ -89,3 +89,11 @@ def test_every_soak_waits_for_a_release_that_hangs_or_fails_its_few_requests(ste
         soak_time(step, lambda _: Counters(before=before), has_clients=True, requests=3)
     with pytest.raises(SoakFailedError, match="5xx"):
         soak_time(step, lambda time: Counters(time // 2, time // 6, before=before), has_clients=True)
+
+
+@pytest.mark.parametrize(("until", "is_shown"), [(7, False), (99, True)])
+def test_load_balancers_warning_is_shown_if_it_lasts_until_the_end_of_the_soak(until, is_shown):
+    host = VirtualHost()
+    host.reports[Question.USE] = lambda _: Report(Verdict.YES, warning="stay" * (5 < host.time < until))
+    admit(host, soak=10)
+    assert ("warning: lb: stay" in host.lines) is is_shown

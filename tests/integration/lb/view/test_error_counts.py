@@ -3,6 +3,7 @@
 import socket
 import struct
 from collections import Counter
+from contextlib import AsyncExitStack
 from functools import partial
 from http.client import HTTPConnection
 
@@ -26,6 +27,10 @@ OPTIONS = (
     "use-server bad if { path /hang }",
 )
 REQUESTS = ("GET /500", "GET /close", "POST /close", "GET /reset", "POST /reset", "GET /garbage", "GET /hang")
+STREAMS = {
+    b"events": b"HTTP/1.1 200 X\r\ncontent-type: text/event-stream\r\n\r\n",
+    b"socket": b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n",
+}
 
 
 async def misbehave(stream: trio.SocketStream) -> None:
@@ -44,6 +49,9 @@ async def misbehave(stream: trio.SocketStream) -> None:
             await stream.send_all(b"HTTP/1.1 101 X\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n")
             await trio.sleep(0.1)
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        elif path in STREAMS:
+            await stream.send_all(STREAMS[path])
+            await trio.sleep_forever()
         elif path.isdigit():
             await stream.send_all(b"HTTP/1.1 %s X\r\ncontent-length: 0\r\nconnection: close\r\n\r\n" % path)
 
@@ -148,3 +156,29 @@ async def test_each_outcome_is_counted_for_its_server_and_its_backend(site: HAPr
                 found[request] = rates.total(BAD) - before[0], rates.total("web") - before[1]
         nursery.cancel_scope.cancel()
     assert found == {request: tuple(Responses(*each) for each in row) for request, row in OUTCOMES.items()}
+
+
+@pytest.mark.parametrize("first", ["events", "socket", "hang"])
+async def test_streams_differ_from_slow_and_queued_requests(site: HAProxySite, first: str) -> None:
+    observer = site.haproxy.observer
+
+    async def has_requests(count: int) -> bool:
+        server = (await observer.view()).servers[BAD]
+        return (server.requests, server.attempts.started) == (count, min(count, 2))
+
+    async with trio.open_nursery() as nursery:
+        [listener] = await nursery.start(partial(trio.serve_tcp, misbehave, 0, host=HOST))
+        ports = {"bad": listener.socket.getsockname()[1]}
+        config = configuration(site, ports, {"bad": "maxconn 2"}, ("use-server bad if TRUE",))
+        async with site.running(config), AsyncExitStack() as clients:
+            await observer.view()
+            for count, path in enumerate((first, "hang", "hang"), 1):
+                client = await clients.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
+                head = f"GET /{path} HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: x\r\n\r\n"
+                await client.send_all(head.encode())
+                if path != "hang":
+                    await client.receive_some()
+                await eventually_async(partial(has_requests, count))
+            server = (await observer.view()).servers[BAD]
+            assert observer.error_rates.has_streams(BAD, server) is (first != "hang")
+        nursery.cancel_scope.cancel()

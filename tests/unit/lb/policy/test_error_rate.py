@@ -296,3 +296,20 @@ def test_recent_errors_of_a_server_end_with_its_maintenance():
 def test_removed_servers_and_backends_are_forgotten():
     rates = observed(view(0, ZERO), view(1, (5, 5, 0)), WorkerView(WorkerIdentity(1, 0), 2))
     assert rates.total(A) == rates.recent("web", 2) == Responses()
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ([BEGIN], False),
+        ([BEGIN, HEADER], True),
+        ([BEGIN, UPGRADE, *OUTCOMES["abandoned"][0]], True),
+        ([BEGIN, UPGRADE, END, BEGIN], False),
+    ],
+    ids=["slow", "event stream", "WebSocket beside an abandoned request", "slow after a WebSocket"],
+)
+def test_open_request_is_a_stream_once_it_has_its_header(steps, expected):
+    worker = Worker()
+    for step in steps:
+        worker.poll(step)
+    assert worker.rates.has_streams(A, server(requests=1)) is expected

@@ -7,12 +7,14 @@ from gossip.drain.comparison import Attempts
 from gossip.drain.hold_query import Counters, HoldRequest, Question, Replacement, tags_digest
 from gossip.drain.holds import Kind, Phase
 from lb.policy.rotation import Cause
+from lb.policy.view import AttemptCounters, ServerName
 from lb.queries.open_queries import OUTDATED_TIME
-from lb.queries.replacement import BASELINE_WINDOW
+from lb.queries.replacement import BASELINE_WINDOW, CLIENTS_STAY
 from tests.unit.lb.queries.harness import DOWN, UP, Balancer
 
 OLD = ("a", "web", "")
 STEP = Replacement(old=("a",), accepted=("c",))
+STREAM = {"requests": 1, "responses": 1, "attempts": AttemptCounters(started=1)}
 
 
 def soak(balancer, step=STEP, **fields):
@@ -102,3 +104,27 @@ def test_query_of_a_large_service_names_the_oldest_containers_that_fit():
     step = hold_query.decode(payload, HoldRequest).replacement
     assert len(payload) <= hold_query.MAX_PAYLOAD
     assert (step.old, step.accepted[:30]) == (("a",), accepted[:30])
+
+
+@pytest.mark.parametrize("fields", [STREAM, {"old_requests": 1}], ids=["stream", "from before a reload"])
+def test_clients_stay_with_a_warning_until_a_lasting_connection_ends(sticky, fields):
+    sticky.show("a", UP, **fields)
+    assert soak(sticky).warning == CLIENTS_STAY
+    assert not sticky.queries.outdated(sticky.now)
+    sticky.show("a", UP)
+    assert not soak(sticky).warning
+    assert sticky.queries.outdated(sticky.now) == {OLD}
+
+
+def test_clients_of_a_busy_server_move_and_do_not_return_when_a_download_begins(sticky):
+    sticky.show("a", UP, requests=1, attempts=AttemptCounters(started=1))
+    soak(sticky)
+    sticky.show("a", UP, **STREAM)
+    soak(sticky)
+    assert sticky.queries.outdated(sticky.now) == {OLD}
+
+
+def test_old_container_that_the_proxy_lacks_is_outdated(sticky):
+    del sticky.views[ServerName("web", "a")]
+    soak(sticky)
+    assert sticky.queries.outdated(sticky.now) == {OLD}
