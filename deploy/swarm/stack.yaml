@@ -1,5 +1,5 @@
 # Your application behind two or more load balancers. docs/howto/swarm.md sets up the swarm for this file.
-#   WEB_IMAGE=shop:1 SERVICES=web=8000 docker stack deploy -c stack.yaml site
+#   WEB_IMAGE=shop:1 SERVICES=web=8000 docker stack deploy -c stack.yaml shop
 version: "3.8"
 
 x-member: &member

@@ -29,7 +29,7 @@ def wait_until(condition, what) -> float:
 
 
 class SwarmSite:
-    """The stack `site`. Commands are typed in ``~/shop`` on the first host."""
+    """The stack `shop`. Commands are typed in ``~/shop`` on the first host."""
 
     def __init__(self, rig: Rig, home: Path, docker_config: str) -> None:
         self.rig, self.home, self._docker_config = rig, home, docker_config
@@ -65,6 +65,13 @@ class SwarmSite:
         # The status warns until the load balancer has given up on the servers of the Compose site.
         wait_until(lambda: self.type(check).count('{"host"') == len(self.balancers), "the status is OK")
 
+    def move_from_compose(self) -> None:
+        """Run the site under Compose, and replace it with the stack, which must keep the volume."""
+        self.type("docker compose up -d --wait\ndocker compose exec -T haproxy touch /run/haproxy/kept")
+        self.start()
+        files = self.type("docker exec $(docker ps -q -f name=shop_haproxy) ls /run/haproxy")
+        assert "kept" in files.split()
+
     def scale(self, replicas: int) -> None:
         _, deploy, _ = blocks(PAGE, "Start the stack")
         self.type(f"sed -i s/^REPLICAS=.*/REPLICAS={replicas}/ stack.env\n{deploy.splitlines()[-1]}")
@@ -85,9 +92,9 @@ class SwarmSite:
 
     def wait_for_rotation(self, replicas: int = 3) -> None:
         """Wait until all tasks are healthy, and each load balancer sends requests to every web task."""
-        self.wait_for_tasks("site_haproxy", len(self.balancers))
-        self.wait_for_tasks("site_web", replicas)
-        wait_until(lambda: self.is_served_by(set(self.containers("site_web"))), "all web tasks serve")
+        self.wait_for_tasks("shop_haproxy", len(self.balancers))
+        self.wait_for_tasks("shop_web", replicas)
+        wait_until(lambda: self.is_served_by(set(self.containers("shop_web"))), "all web tasks serve")
 
     def is_served_by(self, names: set[str], port: int = 80) -> bool:
         for host in self.balancers:

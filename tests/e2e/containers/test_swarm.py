@@ -44,8 +44,7 @@ POSTS_IN_FLIGHT = 3
 def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SwarmSite]:
     """A site that has run under Compose before, and has kept its load balancer's volume."""
     with prepared_site(images, tmp_path_factory.mktemp("home"), compose_v2) as made:
-        made.type("docker compose up -d --wait")
-        made.start()
+        made.move_from_compose()
         made.docker("stack", "deploy", "--resolve-image=never", "-c", str(APPLICATION / "dns.yaml"), "dns")
         yield made
 
@@ -68,7 +67,7 @@ def update(site: SwarmSite, service: str, *flags: str) -> None:
 
 def spread(site: SwarmSite) -> None:
     """Give each host one web task of each stack. Swarm does not move tasks to a host that has returned."""
-    for service in ("site_web", "dns_web"):
+    for service in ("shop_web", "dns_web"):
         site.wait_for_tasks(service, 3)
         if len(set(site.containers(service).values())) < 3:
             for count in (1, 3):
@@ -82,14 +81,14 @@ def wait_for_nodes(site: SwarmSite) -> None:
 
 
 def test_scaling_loses_nothing(site: SwarmSite) -> None:
-    balancers = site.containers("site_haproxy")
+    balancers = site.containers("shop_haproxy")
     with compared(site, "scaling 3, 9, 3") as (ours, _):
         for count in (9, 3):
             update(site, "dns_web", f"--replicas={count}")
             site.scale(count)
             site.wait_for_tasks("dns_web", count)
     assert not ours.failures
-    assert site.containers("site_haproxy") == balancers
+    assert site.containers("shop_haproxy") == balancers
 
 
 def test_power_loss_of_a_web_host_fails_no_more_requests_than_with_dns(site: SwarmSite) -> None:
@@ -106,13 +105,13 @@ def test_power_loss_of_a_web_host_fails_no_more_requests_than_with_dns(site: Swa
 def test_good_update_loses_nothing(site: SwarmSite) -> None:
     site.append("shop/Dockerfile", "ENV RELEASE=2\n")
     with compared(site, "good update") as (ours, _):
-        old = site.containers("site_web")
+        old = site.containers("shop_web")
         update(site, "dns_web", "--env-add=RELEASE=2")
         site.type(*blocks(PAGE, "Update"))
         site.wait_for_update("dns_web")
         site.wait_for_rotation()
     assert not ours.failures
-    assert old.keys().isdisjoint(site.containers("site_web"))
+    assert old.keys().isdisjoint(site.containers("shop_web"))
     assert "shop:2" in site.type("cat stack.env")
 
 
@@ -132,17 +131,17 @@ def test_broken_release_is_rolled_back(site: SwarmSite, fault: str) -> None:
     site.append("shop/Dockerfile", f"ENV FAULT={fault}\n")
     (commands,) = blocks(PAGE, "Update")
     with compared(site, f"release with {fault}") as (ours, _):
-        old = site.containers("site_web")
+        old = site.containers("shop_web")
         update(site, "dns_web", f"--env-add=FAULT={fault}")
         with pytest.raises(EngineError):
             site.type(commands.replace("shop:2", f"shop:{fault}"))
-        state, dns_state = site.wait_for_update("site_web"), site.wait_for_update("dns_web")
+        state, dns_state = site.wait_for_update("shop_web"), site.wait_for_update("dns_web")
         site.wait_for_rotation()
     log.info("the update ended as %s; with DNS as %s", state, dns_state)
     site.append("shop/Dockerfile", "ENV FAULT=\n")
     update(site, "dns_web", "--env-rm=FAULT")
     assert state == "rollback_completed"
-    assert site.containers("site_web") == old
+    assert site.containers("shop_web") == old
     assert fault not in site.type("cat stack.env")
     assert set(ours.problems) == ({"500"} if fault == "errors" else set())
 
@@ -157,32 +156,32 @@ def test_one_balancer_loses_nothing_while_the_other_is_replaced(site: SwarmSite)
 
 def test_haproxy_keeps_serving_while_gossip_lb_cannot_start(site: SwarmSite) -> None:
     site.wait_for_rotation()
-    balancers, host = site.containers("site_haproxy"), site.balancers[0]
+    balancers, host = site.containers("shop_haproxy"), site.balancers[0]
     with site.load(only=host) as load:
         host.sh("echo typo >>/srv/lb/lb.toml")
-        host.sh("docker exec $(docker ps -q -f name=site_haproxy) s6-svc -k /run/service/agent")
+        host.sh("docker exec $(docker ps -q -f name=shop_haproxy) s6-svc -k /run/service/agent")
         load.wait_for(2 * RATE * 30)  # as long as six health checks
         host.sh("sed -i /typo/d /srv/lb/lb.toml")
     assert not load.failures
-    assert site.containers("site_haproxy") == balancers
+    assert site.containers("shop_haproxy") == balancers
 
 
 def test_web_tasks_outlive_an_outage_of_all_balancers(site: SwarmSite) -> None:
     site.wait_for_rotation()
-    tasks = site.containers("site_web")
+    tasks = site.containers("shop_web")
     for host in site.balancers:
         site.docker("node", "update", "--label-rm=balancer", host.name)
-    site.wait_for_tasks("site_haproxy", 0)
+    site.wait_for_tasks("shop_haproxy", 0)
     time.sleep(OUTAGE)
     for host in site.balancers:
         site.docker("node", "update", "--label-add=balancer=true", host.name)
     site.wait_for_rotation()
-    assert site.containers("site_web") == tasks
+    assert site.containers("shop_web") == tasks
 
 
 def is_one_cluster(site: SwarmSite) -> bool:
     """Return whether all five tasks run, and each sees all of them as alive."""
-    tasks = site.containers("site_")
+    tasks = site.containers("shop_")
 
     def query(task: str, *command: str) -> dict:
         return json.loads(tasks[task].docker("exec", task, "gossip", *command, "-format=json"))
@@ -205,9 +204,9 @@ def test_one_cluster_forms_after_all_hosts_lose_power(site: SwarmSite, order: st
             boots.append(pool.submit(site.rig.hosts[int(number) - 1].power_on))
         for boot in boots:
             boot.result()
-    wait_until(lambda: is_one_cluster(site), lambda: site.docker("stack", "ps", "--no-trunc", "site"))
+    wait_until(lambda: is_one_cluster(site), lambda: site.docker("stack", "ps", "--no-trunc", "shop"))
     merged = time.time()
-    tasks = site.containers("site_")
+    tasks = site.containers("shop_")
     starts = [host.docker("inspect", "-f", "{{.State.StartedAt}}", name) for name, host in tasks.items()]
     seconds = merged - max(map(datetime.fromisoformat, starts)).timestamp()
     log.info("boot order %s: one cluster at most %.1f s after the last task's start", order, seconds)

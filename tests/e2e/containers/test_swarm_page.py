@@ -26,7 +26,7 @@ BALANCERS = "10.0.0.1 10.0.0.2"
 
 def test_stack_starts_drains_a_host_and_serves_https(images: Images, compose_v2: str, tmp_path: Path) -> None:
     with prepared_site(images, tmp_path, compose_v2) as site:
-        site.start()
+        site.move_from_compose()
 
         with site.load() as load:
             site.type(*blocks(PAGE, "Scale"))
