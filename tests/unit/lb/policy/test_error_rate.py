@@ -312,4 +312,4 @@ def test_open_request_is_a_stream_once_it_has_its_header(steps, expected):
     worker = Worker()
     for step in steps:
         worker.poll(step)
-    assert worker.rates.has_streams(A, server(requests=1)) is expected
+    assert worker.rates.has_streams(A, server(responses=0, requests=1)) is expected
