@@ -1,10 +1,14 @@
 """Keeps a new container out of rotation from its first announcement, until ``gossip admit`` has checked it.
 
-deploy/compose/update appends `NAME_SUFFIX` to the container's name before the container starts. Docker cannot
+deploy/compose/update appends `UNCHECKED_SUFFIX` to the container's name before its first start. Docker cannot
 copy a file into a read-only container, and a variable or label would make Compose replace the container.
 
 An agent inside the container gets the name from Docker's DNS server. An agent with ``--docker`` gets the name
 from the Docker API.
+
+If Docker is in Swarm mode, its DNS server keeps a container's first name on the address forever. Every later
+container at that address would start drained. There, the script appends `PENDING_SUFFIX` instead, which an
+agent inside the container ignores.
 """
 
 import socket
@@ -15,11 +19,11 @@ from time import time
 
 from gossip.agent.config.image_defaults import IS_IN_IMAGE
 from gossip.drain.holds import UNCHECKED_ID, Hold, Kind, Phase, Target, holds_in, with_holds
+from gossip.drain.name_suffixes import UNCHECKED_SUFFIX
 from gossip.drain.protocol import ROLE
 from gossip.drain.targets import all_targets
 from gossip.system.kernel_files import read_file
 
-NAME_SUFFIX = ".unchecked"
 DOCKER_DNS = ("127.0.0.11", 53)
 DNS_TIMEOUT = 3.0
 MAX_RESPONSE_BYTES = 512
@@ -42,7 +46,7 @@ def _has_own_name_suffix() -> bool:
     for fields in map(str.split, reversed(read_file("/etc/hosts").splitlines())):
         if socket.gethostname().partition(".")[0] in fields[1:]:
             with suppress(OSError, ValueError):
-                return _dns_labels(NAME_SUFFIX) in _reverse_lookup(fields[0])
+                return _dns_labels(UNCHECKED_SUFFIX) in _reverse_lookup(fields[0])
     return False
 
 

@@ -7,12 +7,13 @@ from contextlib import suppress
 
 import trio
 
+from gossip.drain.name_suffixes import ALL_SUFFIXES
 from lb.policy.plan import Server
 
 MAX_NAMES, MAX_LOOKUPS = 1000, 4
 RETRY_INTERVAL = 30.0
 _CONTAINER_ID = re.compile(r"[0-9a-f]{12}")
-_UPDATE_SUFFIX = re.compile(r"\.(unchecked|superseded)(?=\.)")  # deploy/compose/update removes it again
+_UPDATE_SUFFIX = re.compile(rf"({'|'.join(map(re.escape, ALL_SUFFIXES))})(?=\.)")
 
 
 class ContainerNames:

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from gossip.agent.docker.labels import ServiceEndpoint
 from gossip.agent.docker.models import SERVICE_LABEL, ContainerHealth, Details, Event, Summary
-from gossip.agent.unchecked import NAME_SUFFIX
 from gossip.drain.holds import Target
+from gossip.drain.name_suffixes import NEW_SUFFIXES
 from gossip.drain.weights import Weight
 
 MAX_CONTAINERS = 1024
@@ -244,7 +244,7 @@ class Containers:
         """Yield the endpoints that take traffic."""
         for container in self._by_id.values():
             if container.details is not None and container.blocked_reason(now) is None:
-                is_unchecked = container.details.name.endswith(NAME_SUFFIX)
+                is_unchecked = container.details.name.endswith(NEW_SUFFIXES)
                 for service, address in container.endpoints:
                     yield ContainerServer(
                         container.details.state.started_at, service, address, container.weight, is_unchecked

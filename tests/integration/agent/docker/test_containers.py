@@ -199,3 +199,12 @@ def test_no_more_containers_than_the_limit_are_tracked():
 )
 def test_signals_are_parsed_in_all_forms_that_engines_use(text, number):
     assert parse_signal(text) == number
+
+
+@pytest.mark.parametrize(
+    ("suffix", "waits"), [(".unchecked", True), (".pending", True), (".superseded", False)]
+)
+def test_only_a_new_container_of_an_update_waits_for_its_check(suffix, waits):
+    containers, _ = tracking("healthy")
+    inspect(containers, details("healthy", {"Name": f"/shop-web-1{suffix}"}))
+    assert [server.is_unchecked for server in containers.servers(0.0)] == [waits]
