@@ -197,7 +197,8 @@ def _type_error(item: Declared, value: object, message: str) -> str:
         return reason
     if isinstance(item.kind, type) and issubclass(item.kind, Enum):
         return f"expected one of {', '.join(item.kind)}, got {quoted(value)}"
-    has_tables = isinstance(value, list) and any(isinstance(entry, dict) for entry in value)
+    entries = list(value.values()) if isinstance(value, dict) else value
+    has_tables = isinstance(entries, list) and any(isinstance(entry, dict) for entry in entries)
     given = "something else" if item.setting.is_secret or has_tables else quoted(value)
     return f"expected {_expected_type(item)}, got {given}"
 

@@ -27,6 +27,7 @@ from lb.status.command_results import (
     RollbackResult,
     UnfreezeResult,
 )
+from lb.status.lost_passwords import warn_about_lost_passwords
 from lb.status.outcome import Outcomes
 
 log = logging.getLogger("lb")
@@ -80,15 +81,17 @@ class CommandHandlers:
 
     async def _unfreeze(self, _request: Request) -> Response:
         was_frozen = self._applier.freeze is not None
+        running, desired = self._applier.running, self._applier.desired
         try:
             await self._applier.end_freeze()
         except OSError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot unfreeze: {os_reason(error)}")
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
+        warnings = warn_about_lost_passwords(running, desired.config if desired else None)
         problem = await wait_until_applied(self._applier)
-        backends = await self._outcomes.of_backends()
-        return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, **asdict(backends)))
+        backends = asdict(await self._outcomes.of_backends())
+        return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, warnings=warnings, **backends))
 
     async def _roll_back(self, request: Request) -> Response:
         if reason := self._changes.mode.rollback_refusal:
@@ -106,15 +109,21 @@ class CommandHandlers:
         config = await trio.to_thread.run_sync(parse_config, content)
         reason = f"an operator rolled back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
+        running = self._applier.running
         try:
             problem = await self._restore(DesiredConfig(config, reason))
         except SwapError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
+        warnings = warn_about_lost_passwords(
+            running, config, "'gossip-lb unfreeze' applies the settings again"
+        )
         if problem:
             message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
-            return error_response(HTTPStatus.CONFLICT, message)
-        backends = await self._outcomes.of_backends()
-        return _respond(RollbackResult(id=entry.id, at=entry.at, reason=entry.reason, **asdict(backends)))
+            return error_response(HTTPStatus.CONFLICT, "; ".join((message, *warnings)))
+        backends = asdict(await self._outcomes.of_backends())
+        return _respond(
+            RollbackResult(id=entry.id, at=entry.at, reason=entry.reason, warnings=warnings, **backends)
+        )
 
     async def _drain(self, request: Request) -> Response:
         """Drain or undrain a member's servers on all load balancers."""

@@ -30,6 +30,7 @@ OK, HELD, BROKEN = "ok", "held", "broken"
 """The values of ``verdict``, which determines the exit code of ``gossip-lb status``."""
 
 _DIGEST = re.compile(rb"^([ \t]*setenv \w+|# digest|# backends) [0-9a-f]{64}$", re.MULTILINE)
+_PASSWORD = re.compile(r"\b(acl lb\.password|stats\s+auth|user\s.*?password)\s.*")
 
 
 class QueryHandlers:
@@ -174,10 +175,11 @@ class QueryHandlers:
 def unified(before: bytes, after: bytes, names: tuple[str, str]) -> str:
     """Compare two versions of haproxy.cfg like ``diff -u``. Return "" if they are equal.
 
-    Digests are masked, because they always differ. This can be slow, so call it in a thread.
+    Digests are masked, because they always differ. So are passwords and their hashes. This can be slow, so
+    call it in a thread.
     """
     contents = (_DIGEST.sub(rb"\1 ...", text) for text in (before, after))
     old, new = (text.decode("utf-8", "replace").split("\n") for text in contents)
     if len(old) + len(new) > MAX_COMPARED_LINES:
         return f"too large to compare: {len(old)} lines before, {len(new)} lines after"
-    return "\n".join(unified_diff(old, new, *names, lineterm=""))
+    return "\n".join(_PASSWORD.sub(r"\1 ...", line) for line in unified_diff(old, new, *names, lineterm=""))

@@ -39,13 +39,17 @@ def format_unfreeze(result: UnfreezeResult) -> str:
     text = "unfrozen" if result.was_frozen else "not frozen, so there is nothing to unfreeze"
     if problem := result.problem:
         text += f", but HAProxy does not run the desired configuration: {problem}; see 'gossip-lb status'"
-    return _with_warnings(text, result)
+    return "\n".join([_with_warnings(text, result), *_warning_lines(result.warnings)])
 
 
 def format_rollback(result: RollbackResult) -> str:
     """Return which configuration HAProxy runs again, and which of its servers get no requests."""
     text = f"rolled back to change {result.id} ({clock(result.at)}, {without_repeats(result.reason)})"
-    return "\n".join([*paragraph(text), format_freeze(result)])
+    return "\n".join([*paragraph(text), format_freeze(result), *_warning_lines(result.warnings)])
+
+
+def _warning_lines(warnings: Iterable[str]) -> list[str]:
+    return [line for warning in warnings for line in paragraph(f"warning: {warning}")]
 
 
 def format_drain(result: DrainResult) -> str:

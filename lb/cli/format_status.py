@@ -119,6 +119,10 @@ def _backends(status: CommandStatus, now: float) -> list[str]:
 def _backend_facts(backend: BackendRow, now: float) -> Iterator[str]:
     if routes := backend.routes:
         yield f"routes: {', '.join(routes)}"
+    if paths := backend.protected_paths:
+        yield f"password required for: {'all paths' if '/' in paths else ', '.join(paths)}"
+    if backend.is_sticky and backend.servers:
+        yield "sticky sessions: SHARE is the share of new clients"
     if backend.is_tcp:
         yield "TCP service: HAProxy counts sessions, but no errors"
     if responses := backend.recent_responses:

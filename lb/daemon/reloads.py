@@ -22,11 +22,14 @@ from gossip.serving.log.handlers import LEVELS
 from gossip.settings.locations import check_not_removed
 from lb.api.commands import wait_until_applied
 from lb.daemon.current_site import CurrentSite
+from lb.daemon.startup import without_servers
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.settings.loader import Settings
 from lb.settings.locations import RELOAD_PATH
 from lb.site.advice import advice_lines
 from lb.site.reload import reloaded_settings
+from lb.status.lost_passwords import warn_about_lost_passwords
 
 log = logging.getLogger("lb")
 
@@ -71,6 +74,7 @@ class Reloads:
         return fresh._replace(agent=self.with_seeds(fresh.agent))
 
     async def _apply(self, fresh: Settings, accept: Accept) -> ReloadResult:
+        running = self._applier.running
         result = await self._current.reload(fresh.lb, accept)
         self._file = fresh.file
         if self._source.log_handler is not None:
@@ -79,6 +83,8 @@ class Reloads:
         warnings = (*fresh.warnings, *result.warnings, *advice)
         for warning in warnings:
             log.warning(warning)
+        reloaded = await trio.to_thread.run_sync(without_servers, self._current.site)
+        warnings += warn_about_lost_passwords(running, await trio.to_thread.run_sync(parse_config, reloaded))
         return result._replace(warnings=warnings, pending=await wait_until_applied(self._applier))
 
     def routes(self, agent: Agent) -> Routes:

@@ -14,6 +14,7 @@ from gossip.settings.locations import why_directory_is_unreadable
 from lb.certificates.service import CertificateService
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import WAIT_NAME, sections
 from lb.haproxy.files.config_file import ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
@@ -34,6 +35,7 @@ from lb.site.model import Site
 from lb.site.verify import STOP_A_START, Candidate, carried_lines_validator, require
 from lb.state_files.directory import SwapError
 from lb.state_files.lock import LockedError
+from lb.status.lost_passwords import warn_about_lost_passwords
 
 log = logging.getLogger("lb")
 
@@ -66,7 +68,7 @@ def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateSe
     certificates = open_certificates(config, found)
     site = prepare_site(config, found, settings.agent, service=certificates)
     unreadable = why_directory_is_unreadable(os.environ) if settings.file is None else ""
-    if unreadable and lost_frontends(site, found):
+    if unreadable and (lost_frontends(site, found) or _loses_access_rules(site, found)):
         raise ConfigError(unreadable)  # the lines probably came from a file in that directory
     warn_about_lost_lines(site, found)
     for warning in site.warnings:
@@ -75,11 +77,36 @@ def open_site(settings: Settings, file: ConfigFile) -> tuple[Site, CertificateSe
 
 
 def warn_about_lost_lines(site: Site, found: FileOnDisk) -> None:
-    """Log the frontend lines of the file `found` that a start with `site` removes."""
+    """Log the passwords and the frontend lines of the file `found` that a start with `site` removes."""
+    warn_about_lost_passwords(parse_config(_previous_content(found)), parse_config(without_servers(site)))
     if lost := lost_frontends(site, found):
         do = "to keep the lines, start with the previous --template; 'gossip-lb history' has the old file"
         extra = {"file": site.settings.target, "lost": " | ".join(lost[:MAX_LOST]), "do": do}
         log.warning("clients lose what another template, or other settings, gave them", extra=extra)
+
+
+def without_servers(site: Site) -> bytes:
+    """Return the haproxy.cfg that `site` has before any member has joined."""
+    return site.renderer.render(make_plan((), site.plan).plan)
+
+
+def _previous_content(found: FileOnDisk) -> bytes:
+    """Return the file that the previous run has generated, even if haproxy.cfg was damaged or deleted."""
+    return (found.good if found.is_repairable else found.generated_content) or b""
+
+
+def _loses_access_rules(site: Site, found: FileOnDisk) -> bool:
+    """Return whether a backend would lose a password, or a rule such as an address list."""
+    return bool(_access_rules(_previous_content(found)) - _access_rules(without_servers(site)))
+
+
+def _access_rules(content: bytes) -> set[tuple[str, ...]]:
+    return {
+        (name, *line.words)
+        for name, proxy in parse_config(content).proxies.items()
+        for line in proxy.effective_lines
+        if line.words[:2] in (("http-request", "auth"), ("http-request", "deny"))
+    }
 
 
 def _lock(config: LbConfig, file: ConfigFile) -> None:
@@ -151,7 +178,7 @@ def lost_frontends(site: Site, found: FileOnDisk) -> tuple[str, ...]:
     config, content = site.settings, found.generated_content
     if content is None or config.template or site.mode.keeps_existing_lines:
         return ()
-    kept = {key for key, _ in _frontend_lines(site.renderer.render(make_plan((), site.plan).plan))}
+    kept = {key for key, _ in _frontend_lines(without_servers(site))}
     # Earlier versions and custom templates write each route as a rule of its own.
     kept |= {_route_rule_key(f"use_backend {r.backend} if {r.short_condition}") for r in config.render.routes}
     lost = (line for key, line in _frontend_lines(content) if key not in kept)

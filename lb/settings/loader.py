@@ -309,6 +309,8 @@ def _with_implied_backends(merged: Merged[LbConfig]) -> Merged[LbConfig]:
 def _read_file(path: Path) -> tuple[Source, Source]:
     """Return the embedded agent's settings and the load balancer's settings in the file at `path`."""
     content, table = read_settings_file(path)
+    if _has_misplaced_password(content, table):  # other errors could print it
+        raise ConfigError(f"{path}: move basic_auth and basic_auth_paths to the table [lb.backend.NAME]")
     # --print-config prints the agent's unused setting `role` with an empty value.
     for key, value in content.items():
         if value != "" and setting_of_key(LbConfig, key, value):
@@ -323,6 +325,19 @@ def _read_file(path: Path) -> tuple[Source, Source]:
         if isinstance(haproxy, dict) and key in haproxy and key != "written_keys":
             raise ConfigError(f"{path}: set {key} in [lb], not in [lb.haproxy]")
     return table_source(AgentConfig, path, content), source
+
+
+def _has_misplaced_password(content: Mapping[str, object], table: Mapping[str, object]) -> bool:
+    """Search the agent's `content` and the `table` ``[lb]``. A tag or a service may have any name."""
+    entries = [[*value.values()] for value in content.values() if isinstance(value, dict)]
+    return _has_password_key([entries, {**table, "backend": None}])
+
+
+def _has_password_key(value: object) -> bool:
+    """Return whether a TOML `value` has a key for a backend's password, at any depth."""
+    if isinstance(value, dict):
+        return "basic_auth" in value or "basic_auth_paths" in value or _has_password_key([*value.values()])
+    return isinstance(value, list) and any(map(_has_password_key, value))
 
 
 def _check(config: LbConfig) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.lint import waiting_notes
-from lb.haproxy.render.routes import ALL, parse_route_table
+from lb.haproxy.render.routes import ALL, parse_route_table, unrouted_paths, unrouted_redirect_hosts
 from lb.haproxy.render.template_check import sample
 from lb.site.model import Site
 from lb.site.verify import Finding, check_certificates
@@ -19,6 +19,8 @@ def advise(site: Site) -> Iterator[Finding]:
     """Yield the warnings about the routes and backends of `site`."""
     plan = sample(site.plan)
     yield from _check_routes(site.settings.routes)
+    yield from _check_protected_paths(site)
+    yield from _check_redirect_hosts(site)
     yield from _check_protocols(parse_config(site.renderer.render(plan)), site.settings.backends)
     yield from (Finding(note, is_warning=True) for note in waiting_notes(site.renderer, plan))
 
@@ -56,6 +58,26 @@ def _hides(backends_by_path: Mapping[str, str], path: str, backend: str) -> bool
     if not path or not matching or path in matching:
         return False
     return backends_by_path[max(matching, key=len)] != backend
+
+
+def _check_protected_paths(site: Site) -> Iterator[Finding]:
+    routes = site.settings.routes
+    for name, table in site.settings.backend.items():
+        if not (routes and table.basic_auth_paths):
+            continue
+        for path in unrouted_paths(routes, name, table.basic_auth_paths):
+            what = f"the password of backend {name} does not protect {path}: no route leads that path there"
+            advice = "write basic_auth_paths as clients send them, in the backend that gets those requests"
+            yield Finding(what, notes=(advice,), is_warning=True)
+
+
+def _check_redirect_hosts(site: Site) -> Iterator[Finding]:
+    if not site.settings.acme_email or site.certificates is None:
+        return
+    for host in sorted(set(unrouted_redirect_hosts(site.settings.routes))):
+        if not site.certificates.found.covers(host):
+            what = f"a redirect leads to {host}, which has no route of its own and so gets no certificate"
+            yield Finding(what, notes=(f'if this site serves it, add the route "{host}"',), is_warning=True)
 
 
 def _check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[Finding]:

@@ -91,6 +91,7 @@ class UnfreezeResult(FreezeResult, frozen=True, kw_only=True):
 
     was_frozen: bool
     problem: str = ""  # why HAProxy does not run the desired configuration
+    warnings: tuple[str, ...] = ()
 
 
 class RollbackResult(FreezeResult, frozen=True, kw_only=True):
@@ -99,3 +100,4 @@ class RollbackResult(FreezeResult, frozen=True, kw_only=True):
     id: int
     at: int  # milliseconds since 1970
     reason: str
+    warnings: tuple[str, ...] = ()

@@ -59,6 +59,10 @@ class BackendRow(Struct, frozen=True, kw_only=True):
     is_tcp: bool = False
     is_in_maintenance: Annotated[bool, _doc("Clients get the maintenance page")] = False
     has_only_redirects: Annotated[bool, _doc("Every health check that passes gets a redirect")] = False
+    is_sticky: Annotated[bool, _doc("Clients stay on their servers, so shares count new clients")] = False
+    protected_paths: Annotated[
+        tuple[str, ...], _doc("Where the running configuration requires basic_auth. / means everywhere")
+    ] = ()
 
 
 class ServerRow(Struct, frozen=True, kw_only=True, gc=False):

@@ -4,7 +4,9 @@ haproxy.cfg has only the SHA-256 of each ``USER:PASSWORD``. HAProxy hashes the c
 so a slow hash would stall other sites.
 
 Applications disagree about paths: Django serves ``/admin/../x`` from ``/admin``, and nginx serves
-``/x/..%2Fadmin`` from there. So a request needs the password unless its path is public in every reading.
+``/x/..%2Fadmin`` from there. Symfony ignores the script in ``/index.php/admin``. If HAProxy strips ``/api``
+from ``/api/api/admin``, FastAPI strips it again. So a request needs the password unless its path is public in
+every reading.
 """
 
 import re
@@ -14,12 +16,15 @@ from urllib.parse import quote, unquote
 
 from gossip.errors import ConfigError
 from gossip.settings.lenient import bare
+from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.routes import parse_path
 from lb.haproxy.render.values import acl_lines
 
 MAX_ENTRIES = 100
 """Users, and paths, of one backend."""
+WHOLE_BACKEND = "/"
 _PATH = "var(txn.lb_auth_path)"
+_PATH_WITHOUT_SCRIPT = f"""'{_PATH},regsub("/[^/]*[.](php|phtml|f?cgi|wsgi)/?",/,i)'"""
 # No pattern repeats a group: a long path would exhaust PCRE's stack, which HAProxy takes for "no match".
 _PATH_RULES = (
     rf"""http-request set-{_PATH} 'path,concat(/),regsub("%5c|[\\\\]",/,gi),url_dec,"""
@@ -41,11 +46,38 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
     yield from acl_lines(_PASSWORD_ACL, sorted({digest for user in users for digest in _digests(user)}))
     if paths:
         yield from _PATH_RULES
-        prefixes = {prefix for path in paths for prefix in _prefixes(path)}
-        yield from acl_lines(f"lb_protected {_PATH} -i -m beg", sorted(prefixes))
+        prefixes = sorted({prefix for path in paths for prefix in _prefixes(path)})
+        for reading in (_PATH, _PATH_WITHOUT_SCRIPT):
+            yield from acl_lines(f"lb_protected {reading} -i -m beg", prefixes)
+            yield from acl_lines(f"lb_protected {reading} -i -m reg", _repetitions(prefixes))
     if users:
         is_public = f"{{ {_PATH} -m beg / }} !lb_protected || " if paths else ""  # false if decoding failed
         yield f"http-request auth realm {backend} unless {is_public}lb.password"
+
+
+def protected_paths(proxy: Proxy | None) -> tuple[str, ...]:
+    """Return the paths that the `auth_rules` in `proxy` protect, which may be `WHOLE_BACKEND`."""
+    has_password, paths = False, {}
+    for line in proxy.effective_lines if proxy else ():
+        match line.words:
+            case ("http-request", "auth", *_, "lb.password"):
+                has_password = True
+            case ("acl", "lb_protected", reading, "-i", "-m", "beg", *prefixes) if reading == _PATH:
+                for prefix in prefixes:
+                    path = unquote(prefix.replace(r"\x", "%")).removesuffix("/")
+                    paths[path.casefold()] = path or WHOLE_BACKEND
+    if not has_password:
+        return ()
+    return tuple(sorted(paths.values())) or (WHOLE_BACKEND,)
+
+
+def _repetitions(prefixes: Sequence[str]) -> Iterator[str]:
+    """Yield regular expressions for `prefixes` after a repeated route prefix, such as ``/api/api/admin/``."""
+    for prefix in prefixes:
+        pattern = re.sub(r"\\x..", ".", prefix)  # the escaped byte could be an operator
+        first, _, rest = pattern[1:].partition("/")
+        if rest:
+            yield f"^/{first}(/.*)?{pattern}"
 
 
 def _digests(credentials: str) -> list[str]:

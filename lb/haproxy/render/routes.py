@@ -77,8 +77,8 @@ _NORMALIZED_PATH = "'{}'".format(
             'regsub("/([.]?/)+",/,g)',
             *['regsub("(/[^/]+)?/[.][.]/",/)'] * MAX_PARENT_SEGMENTS,
             # The length limit keeps the next step within HAProxy's buffer. A ".." that is left over replaces
-            # the whole path, so that it matches no route.
-            'regsub("^.*/[.][.]/.*",..)',
+            # the whole path, so that it matches no route. So does a "//" or "/./": PCRE fails on long runs.
+            'regsub("^.*/[.]?[.]?/.*",..)',
             f"bytes(0,{4 * MAX_PATH})",
             # url_dec fails at a stray percent sign, so escape them all and restore those to be decoded.
             "regsub(%,%25,g)",
@@ -271,6 +271,39 @@ def hosts_by_backend(routes: Mapping[str, str]) -> dict[str, str]:
     return hosts
 
 
+def is_below(path: str, prefix: str) -> bool:
+    """Return whether `path` is `prefix` or continues it with further segments, in any letter case."""
+    return f"{path}/".lower().startswith(f"{prefix.rstrip('/')}/".lower())
+
+
+def unrouted_paths(routes: Mapping[str, str], backend: str, paths: Iterable[str]) -> Iterator[str]:
+    """Yield each of `paths` below which `routes` send no request to `backend`, in any letter case."""
+    patterns = _backends_by_pattern(routes.items())
+    own = [pattern for pattern, target in patterns.items() if target == backend]
+
+    def leads_to_backend(route: _Pattern, path: str) -> bool:
+        if not is_below(path, route.path):
+            return is_below(route.path, path)
+        return _target_of(route.host, route.path + path[len(route.path) :], patterns) == backend
+
+    for path in map(parse_path, paths):
+        if not any(leads_to_backend(route, path) for route in own):
+            yield path or "/"
+
+
+def unrouted_redirect_hosts(routes: Mapping[str, str]) -> Iterator[str]:
+    """Yield the HTTPS hosts to which `routes` redirect, if they seem to be this site's but have no route."""
+    patterns = _backends_by_pattern(routes.items())
+    hosts = {pattern.host for pattern in patterns}
+    for pattern, target in patterns.items():
+        url = urlsplit(target)
+        if url.scheme != "https" or not url.hostname or url.hostname in hosts:
+            continue
+        is_same_domain = url.hostname.split(".")[-2:] == pattern.host.split(".")[-2:]
+        if is_same_domain or _target_of(url.hostname, url.path, patterns):
+            yield url.hostname
+
+
 def _pairs(value: object) -> list[tuple[str, str]]:
     """Return each route in a setting's raw `value` with its backend, including repeated routes."""
     try:
@@ -326,12 +359,17 @@ def _check_redirects_end(start: _Pattern, routes: Mapping[_Pattern, str]) -> Non
             return
         url = urlsplit(target)
         host, path = url.hostname or "", url.path + path
-        hosts = (host, *(ALL + host[dot.start() :] for dot in re.finditer(r"\.", host)), ALL)
-        paths = [path.rsplit("/", removed)[0] for removed in range(path.count("/") + 1)]
-        matching = starmap(_Pattern, product(hosts, paths))  # the most specific comes first
-        target = next((routes[pattern] for pattern in matching if pattern in routes), "")
+        target = _target_of(host, path, routes)
     advice = f"write a route from {host} to a backend, or name only the hosts to redirect"
     raise ValueError(f"{quoted(str(start))} redirects in a loop: {advice}")
+
+
+def _target_of(host: str, path: str, routes: Mapping[_Pattern, str]) -> str:
+    """Return the backend or URL to which `routes` send a request, or "" if no route matches."""
+    hosts = (host, *(ALL + host[dot.start() :] for dot in re.finditer(r"\.", host)), ALL)
+    paths = [path.rsplit("/", removed)[0] for removed in range(path.count("/") + 1)]
+    matching = starmap(_Pattern, product(hosts, paths))  # the most specific comes first
+    return next((routes[pattern] for pattern in matching if pattern in routes), "")
 
 
 def _parse_pattern(text: str) -> _Pattern:

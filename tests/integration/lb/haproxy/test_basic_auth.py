@@ -84,6 +84,40 @@ def test_only_the_listed_paths_and_ambiguous_paths_need_the_password(site):
     assert site.get("/x/admin", "SCRIPT_NAME: /x").status == 401
 
 
+def test_a_script_name_or_a_repeated_prefix_does_not_hide_a_path(site):
+    paths = ["/admin", "/login.php", "/api/v1/admin", "/c++/café"]
+    site.start(f'[lb.backend.web]\nbasic_auth = "a:b"\nbasic_auth_paths = {paths}', **WAITING_AND_STICKY)
+    for path in (
+        *("/index.php/admin/x", "//APP_dev%2ePHP//admin", "/index.phpadmin", "/a.fcgi/admin", "/login.php"),
+        *("/index.php/login.php", "/api/index.php/v1/admin", "/api/api/v1/admin", "/api/v1/API/v1/admin/x"),
+        *("/api/api/index.php/v1/admin", "/c++/c++/caf%C3%A9", "/api" * 3000 + "/v1/admin"),
+        *(f"/{'a' * 12000}.php/admin", "/api/api/v1/admin" + "/api" * 3000),
+    ):
+        assert site.get(path).status == 401, path[:80]
+    for path in (
+        *("/author/admin", "/index.php", "/index.php/author/admin", "/ann.lee/admin", "/api/api/v1/users"),
+        *("/docs/api/v1/admin", "/api/api/v1/administrator", "/blog/index.php/admin"),
+    ):
+        assert site.get(path).status == 200, path
+
+
+def test_a_long_run_of_slashes_does_not_avoid_the_route_to_a_protected_backend(site):
+    site.start('[lb.routes]\n"*" = "web"\n"/admin" = "admin"\n[lb.backend.admin]\nbasic_auth = "a:b"')
+    for filler in ("/", "/.", "/%2e", "/;"):
+        assert site.get(f"{filler * 3000}/admin").status in (400, 401), filler
+        assert site.get(f"{filler * 3}/.well-known/...").status == 200
+
+
+def test_the_manuals_line_removes_only_the_passwords_header(site):
+    settings, lines = blocks(HAPROXY, "Require a password")
+    probe = ', "http-request return status 403 if { req.hdr(authorization) -m found }"]'
+    site.start(settings + lines.replace("]", probe), **WAITING_AND_STICKY)
+    for path in ("/", "/admin"):
+        assert site.get(path, authorization("ann:a long random password")).status == 200
+    assert site.get("/", "Authorization: Bearer x").status == 403
+    assert site.get("/admin", "Authorization: Bearer x").status == 401
+
+
 def test_a_request_that_waits_is_checked_once_and_before_it_waits(site):
     port = free_port()
     text = '[lb.backend.web]\nbasic_auth = "a:b"\nlines = ["http-request del-header Authorization"]'

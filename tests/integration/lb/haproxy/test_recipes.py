@@ -4,10 +4,11 @@ import gzip
 
 import pytest
 
+from lb.haproxy.api.blocking_socket import send_command
 from tests.e2e.https.manual import HAPROXY, blocks
 from tests.integration.lb.haproxy.configured_site import PAGE, WAITING_AND_STICKY, ConfiguredSite
 from tests.support.real_haproxy import HOST
-from tests.support.waiting import eventually
+from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.haproxy
 
@@ -41,6 +42,10 @@ def test_address_list_believes_only_what_a_trusted_proxy_has_added(site, has_htt
 def test_rate_limit_counts_each_client(site):
     start(site, "Limit the request rate", has_https=True)
     assert [status(site, f"10.0.0.{n}, 192.0.2.1") for n in range(101)] == [200] * 100 + [429]
+    counts = send_command(site.directory / "a", "show table web", TIMEOUT)
+    assert (
+        "http_req_rate(60000)=100" in counts
+    )  # if rejections counted, a busy client would never get back in
     assert status(site, "192.0.2.2") == 200
     assert [status(site, f"192.0.2.{n}", source=HOST) for n in range(101)] == [200] * 100 + [429]
 

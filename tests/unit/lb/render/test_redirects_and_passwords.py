@@ -7,17 +7,27 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from gossip.system.original_environment import without_secrets
+from lb.api.queries import unified
 from lb.cli.printed_settings import explain_balancer
+from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.edit_backup import compare
 from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.basic_auth import MAX_ENTRIES
+from lb.haproxy.render.basic_auth import MAX_ENTRIES, protected_paths
 from lb.haproxy.render.https import Https, HttpsSettings
 from lb.haproxy.render.renderer import Renderer, default_template
-from lb.haproxy.render.routes import MAX_REDIRECTS, linear_lookup, parse_route_table, parse_routes
+from lb.haproxy.render.routes import (
+    MAX_REDIRECTS,
+    linear_lookup,
+    parse_route_table,
+    parse_routes,
+    unrouted_paths,
+    unrouted_redirect_hosts,
+)
 from lb.policy.plan import make_plan
-from lb.settings.loader import conflict_warnings, explained_lb_config
+from lb.settings.loader import conflict_warnings, explained_lb_config, load_settings
 from lb.site.load import prepare_site
+from lb.status.lost_passwords import warn_about_lost_passwords
 from tests.support.paths import ROOT
 
 OLD_TEMPLATE = (ROOT / "tests/compat/files/template-432d58f.j2").read_text()
@@ -101,6 +111,7 @@ def test_only_plain_http_requests_are_looked_up_twice(load, lines):
         *(({AUTH: "a:sesame", PATHS: path}, "like /a") for path in ("admin", "/a*", "/a%2Fb", "/a?b")),
         ({AUTH: '["a:sesame", "b:sesame"]'}, "one entry on each line"),
         *(({AUTH: f"a:${kind}$05$sesame"}, "not its hash") for kind in ("2y", "apr1", "6")),
+        ({"ROUTES": "basic_auth=a:sesame"}, "not a route"),
         ({PATHS: "/admin"}, "no effect without basic_auth"),
         ({AUTH: "a:sesame", "BACKEND_WEB_TCP_LISTEN": ":1"}, "basic_auth needs HTTP"),
         ({AUTH: "a:sesame", "template": OLD_TEMPLATE}, "basic_auth .* has no effect on the template"),
@@ -121,13 +132,30 @@ def test_a_setting_that_cannot_take_effect_is_rejected_without_the_password(load
 
 @pytest.mark.parametrize("value", ['"a:sesame"', '["a:sesame"]', '{a = "sesame"}'])
 @pytest.mark.parametrize(
-    "table", ["", "[lb]", "[lb.routes]", "[lb.haproxy]", "[lb.https]", "[lb.backend]", "[[lb.backend]]"]
+    "table",
+    [
+        *("", "[lb]", "[lb.routes]", "[lb.haproxy]", "[lb.https]", "[lb.backend]", "[[lb.backend]]"),
+        *(
+            "[lb.backends.web]",
+            "[lb.backends]",
+            "[[lb.routes]]",
+            "[backend.web]",
+            "[services.web]",
+            "[tags.web]",
+        ),
+    ],
 )
 def test_a_password_in_the_wrong_table_is_rejected_without_the_password(tmp_path, table, value):
     (tmp_path / "lb.toml").write_text(f"{table}\nbasic_auth = {value}")
     with pytest.raises(ConfigError) as caught:
-        render(explained_lb_config({}, tmp_path / "lb.toml", {}))
-    assert "sesame" not in str(caught.value)
+        load_settings({}, {}, (), tmp_path / "lb.toml", {})
+    assert not re.search("sesame|stats_auth", str(caught.value))
+
+
+def test_a_misspelt_password_in_the_wrong_table_is_not_printed(tmp_path):
+    (tmp_path / "lb.toml").write_text('[lb.backends.web]\nbasicauth = "a:sesame"')
+    with pytest.raises(ConfigError, match=r"got something else$"):
+        explained_lb_config({}, tmp_path / "lb.toml", {})
 
 
 def test_quotes_from_an_env_file_are_not_part_of_the_password(load):
@@ -154,6 +182,58 @@ def test_a_password_is_in_no_output(load):
     assert "sesame" not in printed + content.decode()
     assert "+ acl lb.password ..." in compare(render(load()), content)
     assert without_secrets({f"GOSSIP_LB_{AUTH}": "a:b", "OWN_BASIC_AUTH": "c"}) == {"OWN_BASIC_AUTH": "c"}
+
+
+def test_a_diff_shows_that_a_password_changes_but_not_its_hash(load):
+    old, new = (render(load(**{AUTH: f"a:sesame{n}", "STATS_AUTH": f"a:sesame{n}"})) for n in (1, 2))
+    diff = unified(old, new, ("now", "next"))
+    assert "+    acl lb.password ..." in diff
+    assert "+    user a insecure-password ..." in diff
+    assert not re.search("sesame|[0-9a-f]{64}", diff)
+
+
+def protecting(load, paths):
+    return parse_config(render(load(**{AUTH: "a:b", PATHS: paths})))
+
+
+def test_protected_paths_are_read_from_the_file(load):
+    assert protected_paths(protecting(load, "/x/café/,/a%20b").proxies["web"]) == ("/a b", "/x/café")
+    assert protected_paths(protecting(load, "").proxies["web"]) == ("/",)
+    assert protected_paths(parse_config(render(load())).proxies["web"]) == ()
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "lost"),
+    [
+        *(("/a", "", None), ("", "/", None), ("/a/b", "/A", None), ("/a,/b", "/b", "/a")),
+        *(("/ab", "/a", "/ab"), ("/a", "/a/b", "/a"), ("", "/a", "all paths except /a")),
+    ],
+)
+def test_only_paths_that_become_public_get_a_warning(load, before, after, lost):
+    warnings = warn_about_lost_passwords(protecting(load, before), protecting(load, after))
+    assert re.findall("from (.*);", "".join(warnings)) == ([lost] if lost else [])
+
+
+@pytest.mark.parametrize(
+    ("routes", "unrouted"),
+    [
+        *(("*=api", []), ("a/API=api", ["/admin"]), ("a/admin/x=api,*.b/api=api", [])),
+        *(("*=api,/admin=web", ["/admin"]), ("*=web", ["/admin", "/api/admin"])),
+    ],
+)
+def test_paths_that_reach_another_backend_are_found(routes, unrouted):
+    assert [*unrouted_paths(parse_route_table(routes), "api", ["/admin/", "/api/admin"])] == unrouted
+
+
+@pytest.mark.parametrize(
+    ("routes", "hosts"),
+    [
+        *((WWW, []), ("www.a.example=https://a.example", ["a.example"]), ("b.example=https://a.example", [])),
+        *(("*=web,b.example=https://a.example", ["a.example"]), ("*=web,b.example=http://a.example", [])),
+    ],
+)
+def test_own_redirect_targets_without_a_route_are_found(routes, hosts):
+    assert [*unrouted_redirect_hosts(parse_route_table(routes))] == hosts
 
 
 def test_failed_requests_are_printed_only_if_gossip_lb_reads_the_log(load):
