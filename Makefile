@@ -14,7 +14,7 @@ BY_FILE := --dist loadfile --no-loadscope-reorder
 TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 
 .PHONY: help demo quick properties test test-system fmt check coverage haproxy-versions peers system-peers page-peers lock clean
-.PHONY: run-unit-tests run-short-tests run-tests run-system-tests run-site-tests build-images
+.PHONY: check-shell run-unit-tests run-short-tests run-tests run-system-tests run-site-tests build-images
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
@@ -34,7 +34,7 @@ test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; ne
 	@$(TOGETHER) check run-short-tests run-tests
 
 test-system: $(VENV)/ready system-peers  ## coverage, packages, images, systemd, released versions, newer HAProxy; needs Docker and micromamba
-	@$(TOGETHER) --output-sync coverage haproxy-versions build-images $(SUPPORTED_PACKAGES) run-system-tests
+	@$(TOGETHER) --output-sync check-shell coverage haproxy-versions build-images $(SUPPORTED_PACKAGES) run-system-tests
 	@$(MAKE) --no-print-directory run-site-tests
 
 fmt: $(VENV)/ready  ## format the code and sort the imports
@@ -47,6 +47,9 @@ check: $(VENV)/ready  ## style, types and layers
 	$(BIN)/lint-imports
 	$(BIN)/mypy
 	$(BIN)/python tests/tools/check_sizes.py
+
+check-shell: system-peers  ## ShellCheck for the update script
+	shellcheck deploy/compose/update
 
 run-unit-tests: $(VENV)/ready
 	HYPOTHESIS_PROFILE=quick $(PYTEST) -n 2 --level unit,simulation
@@ -97,12 +100,14 @@ peers:  ## the real programs that the tests talk to; no service is installed
 
 system-peers: peers
 	@$(INSTALL) strace patchelf iproute2 iptables debootstrap curl openssl lego pebble python3-certbot
-	@$(UNPACK) caddy certbot keepalived
+	@$(UNPACK) caddy certbot keepalived shellcheck
 	@command -v redis-server >/dev/null || $(UNPACK) redis-tools redis-server
 	@{ docker compose version || docker-compose version; } >/dev/null 2>&1 || $(INSTALL) docker-compose
 	@[ -x .peers/podman/bin/podman ] || ! command -v micromamba >/dev/null || micromamba create -q -y -p $(CURDIR)/.peers/podman -c conda-forge podman
 	@[ -x .peers/compose/bin/docker-compose ] || ! command -v micromamba >/dev/null || \
 	  micromamba create -q -y -p $(CURDIR)/.peers/compose --override-channels -c conda-forge docker-compose=2.40.1
+	@[ -x .peers/compose5/bin/docker-compose ] || ! command -v micromamba >/dev/null || \
+	  micromamba create -q -y -p $(CURDIR)/.peers/compose5 --override-channels -c conda-forge docker-compose=5.5.1
 
 page-peers: $(VENV)/ready
 	@command -v chromium >/dev/null || $(INSTALL) chromium
