@@ -71,6 +71,7 @@ class PlanConfig(Struct, frozen=True, kw_only=True):
     own_hosts: frozenset[str] = frozenset()  # addresses of this machine, besides loopback
     default_weight: int = DEFAULT_WEIGHT  # out of 256, so that it can be scaled both up and down
     waits: Mapping[str, float] = {}  # the seconds for which requests wait for a server, by backend
+    page_backends: frozenset[str] = frozenset()  # those with a page cookie
     # How many deploys may be in progress in a backend: a number, or a percentage of its hosts.
     max_unavailable: str = DEFAULT_MAX_UNAVAILABLE
     max_unavailable_by_backend: Mapping[str, str] = {}

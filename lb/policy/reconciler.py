@@ -30,6 +30,7 @@ from lb.policy.holds import HeldServers
 from lb.policy.inputs import PolicyInputs
 from lb.policy.members import MemberState
 from lb.policy.observations import MEMBER_EVENTS, MemberReader
+from lb.policy.page_drains import PageDrains
 from lb.policy.partition import UnexplainedFailures
 from lb.policy.plan import (
     MappedName,
@@ -57,6 +58,7 @@ class Evaluation(Struct, frozen=True):
     """The result of a `PendingDecision`, for `Reconciler.commit`."""
 
     now: float
+    inputs: PolicyInputs
     decision: Decision | None
     planned: Planned | None  # the plan for `decision`
     planner: Planner
@@ -95,6 +97,7 @@ class Reconciler:
         "_failures",
         "_members",
         "_node",
+        "_page_drains",
         "_planner",
         "_reader",
         "_registrations",
@@ -105,6 +108,7 @@ class Reconciler:
         "_servers",
         "_snapshot",
         "_static_servers",
+        "_sticky_backends",
         "draining",
         "full",
         "kept",
@@ -113,7 +117,6 @@ class Reconciler:
         "on_member",
         "plan",
         "state",
-        "sticky_backends",
     )
 
     def __init__(
@@ -131,7 +134,8 @@ class Reconciler:
         self._node: SerfNode | None = None
         self._began = self._resync_at = math.inf
         self._static_servers: Mapping[str, int] = {}
-        self.sticky_backends: frozenset[str] = frozenset()  # set by the caller; see `PolicyInputs`
+        self._sticky_backends: frozenset[str] = frozenset()
+        self._page_drains = PageDrains()
         self._registrations: tuple[Registration, ...] = ()
         self._removed_backends: set[str] = set()  # by `reconfigure`, since the last `prepare`
         self._members: dict[str, MemberState] = {}
@@ -164,9 +168,19 @@ class Reconciler:
                 causes=self._causes,
                 draining=self.draining,
                 last_servers=self.last_servers,
-                sticky_backends=self.sticky_backends,
+                sticky_backends=self._sticky_backends,
+                in_grace_period=frozenset(self._page_drains.grace_ends),
             )
         return self._snapshot
+
+    @property
+    def sticky_backends(self) -> frozenset[str]:
+        """The backends that tie clients to their servers. The caller sets them."""
+        return self._sticky_backends
+
+    @sticky_backends.setter
+    def sticky_backends(self, backends: frozenset[str]) -> None:
+        self._sticky_backends, self._snapshot = backends, None
 
     def exclude(self, cause: Cause, subjects: Iterable[tuple[Subject, int | None]]) -> bool:
         """Apply `cause` to exactly these members or servers, and return whether that is a change.
@@ -248,14 +262,16 @@ class Reconciler:
         # A drain would let sticky clients back to the stopping application, although they could wait.
         just_left = self.plan.select(self._servers.just_left(now))
         leaving |= {server for server in just_left if server.backend in self.config.waits}
+        in_grace_period = self.plan.select(self._page_drains.grace_ends)
+        closed = self._draining_for(Cause.OUTDATED).union(held, self.plan.select(self._page_drains.closed))
         return HeldServers(
-            self._draining_for(Cause.OUTDATED).union(held),
+            closed - in_grace_period,
             frozenset(s for s, hold in held.items() if hold.kind is Kind.DEPLOY and hold.forbids_traffic),
             self.plan.select(unseen),
             self.plan.select(self._servers.fallbacks),
             self._draining_for(Cause.UNRESPONSIVE),
             self._absent.at(now),
-            leaving | self.plan.select(self._servers.disowned),
+            (leaving - in_grace_period) | self.plan.select(self._servers.disowned),
         )
 
     def _draining_for(self, cause: Cause) -> frozenset[Server]:
@@ -347,6 +363,7 @@ class Reconciler:
         planned = None if decision is None else planner.plan(decision.members)
         return Evaluation(
             now,
+            inputs,
             decision,
             planned,
             planner,
@@ -363,6 +380,10 @@ class Reconciler:
         self.state, self.notes, self.kept = evaluation.state, evaluation.notes, evaluation.kept
         self.draining, self.last_servers, self.full = servers.draining, servers.last_servers, servers.full
         self._causes, self._snapshot = evaluation.causes, None
+        causes = {key: each for key, each in self._causes.items() if key[1] in self.config.page_backends}
+        self._page_drains = self._page_drains.updated(
+            causes, self.draining, self.plan, evaluation.inputs, evaluation.now
+        )
         if evaluation.members is not None:
             self._members = evaluation.members
         if decision is None:
@@ -380,7 +401,7 @@ class Reconciler:
 
     def next_deadline(self) -> float:
         """Return the latest time to call `handle_timeout`."""
-        return min(self._servers.next_deadline(), self._resync_at)
+        return min(self._servers.next_deadline(), self._resync_at, *self._page_drains.grace_ends.values())
 
     def needs_health(self, now: float) -> bool:
         """Return whether the next `handle_timeout` depends on health check results."""

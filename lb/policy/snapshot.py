@@ -31,6 +31,7 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
     draining: Mapping[ServerKey, Cause]  # the servers that get no new requests, each with its first cause
     last_servers: frozenset[ServerKey]  # in rotation in spite of their causes, because they are needed
     sticky_backends: frozenset[str]  # those that tie clients to their servers
+    in_grace_period: frozenset[ServerKey]  # drained, but still open to page cookies: `lb.policy.page_drains`
 
     def exclusions(self, server: ServerKey) -> Sequence[Exclusion]:
         """Return every cause that applies to `server`, the most urgent first. It need not be planned."""

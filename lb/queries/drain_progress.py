@@ -5,9 +5,10 @@ first of these rules that applies decides:
 
 1. `Verdict.PENDING`: the policy's decision has not taken effect.
 2. `Verdict.NEEDED`: a server stays in rotation until another server is healthy.
-3. `Verdict.PENDING`: clients with a sticky session still reach a drained server.
-4. `Verdict.BUSY`: a drained server has requests, or has had none for fewer than `IDLE_POLLS` polls.
-5. `Verdict.ONLY` if a server stays in rotation because nothing could replace it, and otherwise `Verdict.YES`.
+3. `Verdict.BUSY`: a drained server is in its grace period (`lb.policy.page_drains`).
+4. `Verdict.PENDING`: clients with a sticky session still reach a drained server.
+5. `Verdict.BUSY`: a drained server has requests, or has had none for fewer than `IDLE_POLLS` polls.
+6. `Verdict.ONLY` if a server stays in rotation because nothing could replace it, and otherwise `Verdict.YES`.
 """
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
@@ -20,6 +21,7 @@ from lb.policy.view import Servers, ServerView, Traffic
 IDLE_POLLS = 3
 """Consecutive polls that must find no request. A request in transit is not counted for a moment."""
 NOT_DRAINED = "it is not drained yet"
+PAGES_LOADING = "its last pages are loading their files"
 TOO_FEW = "the backend would have fewer healthy servers than min_servers"
 
 
@@ -38,7 +40,7 @@ class DrainProgress:
         self.is_alone = False
         self._expected_responses: int | None = None  # the count once the requests in flight have finished
 
-    def report(
+    def report(  # noqa: PLR0911 - one return for each rule
         self,
         servers: Iterable[Server],
         views: Servers,
@@ -69,6 +71,8 @@ class DrainProgress:
             self.is_alone = decisions.min_servers <= 1 or not _has_usable_peer(needed, views)
             reason = f"no other server of {needed[0].backend} is healthy" if self.is_alone else TOO_FEW
             return Report(Verdict.NEEDED, reason)
+        if any(server.key in decisions.in_grace_period for server in found):
+            return Report(Verdict.BUSY, PAGES_LOADING, requests=_requests(drained), noun=_noun(drained))
         self._note_responses(drained)
         if self.has_sticky_clients and any(map(_is_open_to_sessions, drained)):
             reason = "clients with a sticky session still reach it"

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable
 
 from gossip.drain.hold_query import Report, Verdict
 from gossip.drain.protocol import ALONE, CUT, DRAINED, LAST, NOT_MINE, REASON_SEPARATOR, SERVING, names_of
+from lb.policy.page_drains import GRACE_PERIOD
 from lb.policy.plan import Server
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import Servers
@@ -54,6 +55,9 @@ class Leave:
         """Take one poll of the load balancer."""
         if self.servers:
             self._report = self.progress.report(self.servers, views, decisions, self.replaceable_in)
+        if not self.is_deploy and any(server.key in decisions.in_grace_period for server in self.servers):
+            # The first query times out before the grace period ends. The member's later queries do not.
+            self.deadline = max(self.deadline, self.began + GRACE_PERIOD + RELEASE_TIME)
 
     def is_final(self, now: float) -> bool:
         """Return whether the member should get its response now."""

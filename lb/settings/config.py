@@ -501,6 +501,7 @@ class LbConfig(Location, frozen=True, forbid_unknown_fields=True, kw_only=True):
         render = self.render
         return PlanConfig(
             waits={name: seconds for name in self.backends if (seconds := render.wait_of(name))},
+            page_backends=frozenset(name for name in self.backends if render.settings_of(name).page_cookie),
             role_tag=self.role_tag,
             role=self.role,
             port_tag=self.port_tag,

@@ -204,7 +204,7 @@ def _user_config_renderer(
 
 
 def _ignored(keys: Mapping[str, Key]) -> list[str]:
-    return [name for name, key in keys.items() if not key.has_effect(name, template=None)]
+    return [name for name, key in keys.items() if not key.works_in_any_file]
 
 
 def choose_mode(

@@ -58,6 +58,8 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Load balancing algorithm. Default: as in `[lb.haproxy]`."""
     sticky_cookie: Annotated[str | None, _http_rule(check=values.check_optional_name)] = None
     """Cookie for sticky sessions. `""` turns them off. Default: as in `[lb.haproxy]`."""
+    page_cookie: Annotated[str | None, _http_rule(check=values.check_optional_name)] = None
+    """Cookie that sends a page's files to its server. `""` turns it off. Default: as in `[lb.haproxy]`."""
     timeout_connect: Annotated[str | None, _timeout()] = None
     """Timeout for each connection attempt. Default: as in `[lb.haproxy]`."""
     timeout_server: Annotated[str | None, _timeout()] = None
@@ -78,6 +80,7 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def __post_init__(self) -> None:
         """Validate the values, which come from the operator."""
         check_values(self)
+        values.check_one_cookie(self.sticky_cookie, self.page_cookie)
         if self.health_check_host and not _HOST_HEADER.fullmatch(self.health_check_host):
             raise ConfigError(
                 f"health_check_host {self.health_check_host!a:.80}: write it like shop.example.com"

@@ -94,6 +94,8 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     health_check_interval: Annotated[str, _in_lb(check=values.check_interval, is_essential=True)] = "2s"
     sticky_cookie: Annotated[str, Key(check=values.check_optional_name, printed_by="backend.rules")] = ""
     """Name of the cookie for [sticky sessions](haproxy.md#sticky-sessions)."""
+    page_cookie: Annotated[str, Key(check=values.check_optional_name, printed_by="backend.rules")] = ""
+    """Name of the [page cookie](haproxy.md#page-cookie)."""
     retry_non_idempotent: Annotated[bool, Key(works_in_any_file=True)] = False
     """Also retry requests such as POSTs after a server has received them."""
     hard_stop_after: Annotated[str, _duration()] = "5m"
@@ -124,6 +126,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         _check_frontends(self.frontends)
         _check_stats(self.stats_bind, self.stats_auth)
         check_values(self)
+        values.check_one_cookie(self.sticky_cookie, self.page_cookie)
         for field, limit in (("admin_socket", MAX_SOCKET_PATH), ("state_file", MAX_FILE_PATH)):
             values.check_path(field, getattr(self, field), limit)
         if self.has_waits and ("'" in self.directory or not self.directory.isprintable()):
@@ -151,11 +154,14 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         own = self.backend.get(backend, BackendSettings())
         general = DEFAULTS if own.is_tcp else self  # the general health check and cookie need HTTP
         health_check = general.health_check if own.health_check is None else own.health_check
+        # A backend's own cookie replaces a general cookie of either kind.
+        cookies = DEFAULTS if own.sticky_cookie or own.page_cookie else general
         return replace(
             own,
             health_check=values.with_method(health_check),
             balance=own.balance or self.balance,
-            sticky_cookie=general.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
+            sticky_cookie=cookies.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
+            page_cookie=cookies.page_cookie if own.page_cookie is None else own.page_cookie,
         )
 
     def wait_of(self, backend: str) -> float:

@@ -28,12 +28,6 @@ class Key(Setting, frozen=True):
     is_imported: bool = False  # a take-over reads the value from the HAProxy line with the key's name
     replaces: str = ""  # the start of a line that a take-over carries over unless this key is set
 
-    def has_effect(self, variable: str, template: str | None) -> bool:
-        """Return whether `template` uses this key, which it gets as `variable`. None is a user's own file."""
-        if template is None:
-            return self.works_in_any_file
-        return any(name in template for name in (variable, self.printed_by) if name)
-
 
 def keys_of(table: type[Struct]) -> Mapping[str, Key]:
     """Return the declaration of each field of `table`."""

@@ -4,6 +4,7 @@ from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.wait_for_server import waits_for_server
+from lb.haproxy.render.page_cookie import PAGE_SERVER_RULE
 from lb.policy.holds import BackendTraits
 from lb.policy.traffic.inputs import Affinity
 
@@ -17,7 +18,7 @@ def read_traits(config: ParsedConfig | None, backend: str) -> BackendTraits:
     if proxy is None:
         return BackendTraits(may_abort_requests=config is None)
     return BackendTraits(
-        has_sessions=_has_persistence(proxy),
+        has_sessions=_has_persistence(proxy) or has_page_cookie(proxy),
         requests_wait=waits_for_server(proxy),
         may_select_primary=_may_select_primary(proxy),
         may_abort_requests=proxy.aborts_requests,
@@ -33,6 +34,11 @@ def affinity_of(proxy: Proxy) -> Affinity:
     return Affinity.SESSION if _has_persistence(proxy) else Affinity.NONE
 
 
+def has_page_cookie(proxy: Proxy) -> bool:
+    """Return whether `proxy` follows a page cookie. That is no affinity, because each page is balanced."""
+    return proxy.find(*PAGE_SERVER_RULE.split()) is not None
+
+
 def _may_select_primary(proxy: Proxy) -> bool:
     """Return whether `proxy` is a TCP service whose health check can tell a primary from its replicas."""
     return not proxy.is_http and any(map(proxy.has_option, ("httpchk", "tcp-check", "external-check")))
@@ -45,4 +51,5 @@ def _has_persistence(proxy: Proxy) -> bool:
         for line in proxy.effective_lines
         if line.words[0] in ("cookie", "stick", "persist", "use-server")
     )
-    return any(" ".join(line.words) != use_server_rule(proxy.section.name) for line in rules)
+    temporary = use_server_rule(proxy.section.name), PAGE_SERVER_RULE
+    return any(" ".join(line.words) not in temporary for line in rules)

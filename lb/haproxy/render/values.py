@@ -83,6 +83,15 @@ def check_optional_name(field: str, value: str) -> None:
         check_name(field, value)
 
 
+def check_one_cookie(sticky_cookie: str | None, page_cookie: str | None) -> None:
+    """Check that a table does not turn on both kinds of cookie."""
+    if sticky_cookie and page_cookie:
+        raise ConfigError(
+            f"page_cookie {page_cookie!r} cannot be combined with sticky_cookie {sticky_cookie!r}: "
+            "keep sticky_cookie if sessions are in a server's memory, and otherwise remove it"
+        )
+
+
 def check_path(field: str, path: str, limit: int) -> None:
     """Check that `path` is absolute, has no special characters and is at most `limit` characters long."""
     if len(path) > limit or not _PATH.fullmatch(path):

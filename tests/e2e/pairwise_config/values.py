@@ -90,6 +90,7 @@ TYPICAL: Mapping[str, Values] = {
     "haproxy.defaults_lines": (("option http-ignore-probes",),),
     "haproxy.balance": BALANCE,
     "haproxy.health_check": ("GET /",),
+    "haproxy.page_cookie": ("page",),
     "haproxy.sticky_cookie": ("SRV",),
     # The extremes of these settings' ranges would make the test's operations fail.
     "agent.ready_fd": (1,),

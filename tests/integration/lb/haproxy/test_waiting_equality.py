@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.needs("curl")]
 
 SERVERS = ("a", "b")
 CACHEABLE = ("/style.css", "-HReply-Header: Cache-Control: max-age=3600")
-LOGIN = ("/login", "-dname", "-HReply-Header: Set-Cookie: SRV=session")
+LOGIN = ("/login", "-dname", "-HAccept: text/html", "-HReply-Header: Set-Cookie: SRV=session")
 REQUESTS = (
     ("/api/users?page=2", "-HX-Forwarded-For: 192.0.2.1", "-HAccept-Encoding: gzip"),
     LOGIN,
@@ -44,7 +44,7 @@ def _cases(combinations, *marks):
 
 
 COMBINED = [
-    *_cases([QUICK]),
+    *_cases([QUICK, ["page_cookie"]]),
     *_cases(draw(seed=0), pytest.mark.system),
     *_cases((names for seed in range(1, 9) for names in draw(seed)), pytest.mark.soak),
 ]

@@ -87,6 +87,7 @@ _CACHE = ("cache pages", "total-max-size 1", "max-age 3600")
 RECIPES = {
     **dict(_from_manual()),
     "sticky_cookie": Recipe(settings=(("sticky_cookie", "SRV"),), subject="cookie"),
+    "page_cookie": Recipe(settings=(("page_cookie", "SRV"),), subject="cookie"),
     "trusted_proxies": Recipe(settings=(("trusted_proxies", ("127.0.0.0/8",)),)),
     "proxy_protocol": Recipe(
         settings=(("proxy_protocol_from", ("127.0.0.0/8",)),), curl=("--haproxy-protocol",)

@@ -117,6 +117,9 @@ GENERAL = {
     "haproxy.sticky_cookie": Row(
         "ODD", {"backend web": ["cookie ODD_web insert", ...], "backend api": ["cookie ODD_api insert", ...]}
     ),
+    "haproxy.page_cookie": Row(
+        "ODD", {"backend web": ["ODD_web=%s", ...], "backend api": ["ODD_api=%s", ...]}
+    ),
     "haproxy.retry_non_idempotent": Row(True, {HTTP: ["-disable-l7-retry"]}),
     "haproxy.hard_stop_after": Row("17s", {"global": ["hard-stop-after 17s"]}),
     "haproxy.close_spread_time": Row("17s", {"global": ["close-spread-time 17s"]}),
@@ -164,6 +167,7 @@ OF_BACKEND = {
         {OWN: ["cookie OWN insert", "use-server %[req.cook(OWN)]", ...]},
         {"backend.web.sticky_cookie": "WEB"},
     ),
+    "page_cookie": Row("OWN", {OWN: ["OWN=%s", "req.cook(OWN)", ...]}, {"backend.web.page_cookie": "WEB"}),
     "timeout_connect": Row("23s", {OWN: ["timeout connect 23s"]}),
     "timeout_server": Row("23s", {OWN: ["timeout server 23s"]}),
     "timeout_tunnel": Row("23s", {OWN: ["timeout tunnel 23s"]}),
@@ -332,7 +336,13 @@ def test_key_changes_its_own_lines_and_no_others(directory, backend, key, row):
 
 
 @pytest.mark.parametrize(
-    ("general", "off"), [("health_check", ""), ("haproxy.sticky_cookie", ""), ("wait_for_server", "off")]
+    ("general", "off"),
+    [
+        ("health_check", ""),
+        ("haproxy.sticky_cookie", ""),
+        ("haproxy.page_cookie", ""),
+        ("wait_for_server", "off"),
+    ],
 )
 def test_backend_turns_a_general_key_off(directory, general, off):
     key = general.removeprefix("haproxy.")

@@ -111,10 +111,10 @@ class Balancer:
 
     # --- queries
 
-    def send(self, name, query_name, payload):
+    def send(self, name, query_name, payload, timeout=MAX_WAIT):
         member = self.rig.node.member(name)
         address = member.alive.addr, member.alive.port
-        query = IncomingQuery(1, 1, query_name, payload, name, *address, 0, self.now + MAX_WAIT)
+        query = IncomingQuery(1, 1, query_name, payload, name, *address, 0, self.now + timeout)
         self.queries.add(query, member, self.now)
 
     def poll(self, times=1, blocker="", fault=""):

@@ -174,7 +174,9 @@ def test_the_number_of_rules_does_not_grow_with_the_routes():
     assert rules(MAX_ROUTES) == rules(10)
 
 
-@pytest.mark.parametrize("template", ["{{ digest }}", "{{ route_lookup }}", "{{ route_table }}"])
+@pytest.mark.parametrize(
+    "template", ["{{ digest }}", "{{ route_lookup|join|safe }}", "{{ route_table|join|safe }}"]
+)
 def test_template_that_ignores_routes_is_rejected(template):
     config = with_routes(RenderConfig(), parse(SITE))
     Renderer(config, default_template())

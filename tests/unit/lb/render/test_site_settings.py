@@ -219,7 +219,8 @@ def test_a_sticky_cookie_needs_the_backends_rules_or_the_templates_own_cookie_li
     template = default_template().replace("backend.rules", "()")
     with pytest.raises(ConfigError, match=r"sticky_cookie in \[lb.backend.web\] has no effect"):
         render(config, template=template)
-    assert render(config, template=template + "{# backend.sticky_cookie #}")
+    own_line = template.replace("    balance ", "    cookie {{ backend.sticky_cookie }} insert\n    balance ")
+    assert render(config, template=own_line)
 
 
 def test_trusted_proxies_without_https_is_a_warning() -> None:

@@ -1,0 +1,42 @@
+"""The lines of `page_cookie`, which sends the files of a page to the server that made the page. No I/O.
+
+1. A request that accepts HTML is a *page*. It is balanced, and gets a cookie that names its server.
+2. Other requests follow that cookie, and never set it.
+3. A page shortly after a balanced page follows the cookie too. Otherwise an iframe or a second tab would
+   move the cookie while the first page is still loading. A second cookie marks that time.
+
+`lb.policy.page_drains` decides how long the cookie reaches a drained server.
+
+A request that waits passes its backend twice (`lb.haproxy.render.waiting`). These lines run in both passes,
+so the second pass needs no variable of the first.
+"""
+
+from collections.abc import Iterator
+
+from lb.haproxy.config.parser import WAIT_NAME
+
+COOKIE_SECONDS = 30
+LOADING_SECONDS = 2
+"""Seconds after a balanced page in which further pages follow the cookie."""
+PAGE_SERVER_RULE = "use-server %[var(txn.lb_page_server)] if { var(txn.lb_page_server) -m found }"
+_ATTRIBUTES = "Path=/; HttpOnly; SameSite=Lax%[var(txn.lb_page_secure)]"
+
+
+def page_rules(cookie: str) -> Iterator[str]:
+    """Yield the rules that read and set `cookie`. They must precede the lines of `wait_for_server`."""
+    marker = f"{cookie}.loading"
+    is_page, is_balanced = "{ var(txn.lb_page) -m found }", "{ var(txn.lb_page_balanced) -m found }"
+    yield "# page_cookie: pages are balanced, and other requests go to the server of the client's last page."
+    yield "http-request set-var(txn.lb_page) int(1) if { req.fhdr(accept) -i -m sub text/html }"
+    # An iframe can also load after the marker has expired. Browsers identify iframes only over HTTPS.
+    is_loading, is_iframe = f"{{ req.cook({marker}) -m found }}", "{ req.hdr(sec-fetch-dest) iframe }"
+    yield f"http-request set-var(txn.lb_page_balanced) int(1) if {is_page} !{is_loading} !{is_iframe}"
+    yield f"http-request set-var(txn.lb_page_server) req.cook({cookie}) unless {is_balanced}"
+    # A client must not choose the waiting listener, either by its name or by its ID after a "#".
+    names_listener = f"{{ var(txn.lb_page_server) -m beg {WAIT_NAME} '#' }}"
+    yield f"http-request unset-var(txn.lb_page_server) if {names_listener}"
+    is_https_page = f"{is_page} {{ ssl_fc }} || {is_page} {{ req.hdr(x-forwarded-proto) -i https }}"
+    yield f"http-request set-var-fmt(txn.lb_page_secure) '; Secure' if {is_https_page}"
+    add, is_from_server = "http-response add-header Set-Cookie", f"!{{ srv_name -m str {WAIT_NAME} }}"
+    yield f"{add} '{cookie}=%s; Max-Age={COOKIE_SECONDS}; {_ATTRIBUTES}' if {is_page} {is_from_server}"
+    yield f"{add} '{marker}=1; Max-Age={LOADING_SECONDS}; {_ATTRIBUTES}' if {is_balanced} {is_from_server}"

@@ -1,0 +1,130 @@
+"""Finds the settings that a custom template ignores. No I/O.
+
+A template's text proves nothing, because a loop may be commented out. So the template is rendered with
+another value of a variable. The template uses that variable if the lines that HAProxy reads then differ.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from markupsafe import Markup
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.parser import BACKEND_SECTIONS, split_words
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.routes import has_redirects
+from lb.haproxy.render.table_key import Key, changed_keys_of, keys_of
+
+OLD_CHECK_INTERVAL = "500ms"
+"""The fixed interval in the templates of earlier releases, which print no `health_check_interval`."""
+_SEE_EXAMPLE = "in your template (see 'gossip-lb template' for an example)"
+
+Variables = Mapping[str, Any]
+_Lines = dict[str, list[tuple[str, ...]]]
+"""The words of each line, by the name of the last backend section above that line."""
+
+
+class TemplateUse:
+    """Tells which of the `variables` affect the output of `render`, which may raise `ConfigError`."""
+
+    def __init__(self, render: Callable[[Variables], str], variables: Variables) -> None:
+        self._render, self._variables = render, variables
+        self._usual = self._lines(variables)
+        self._changed: dict[str, _Lines | None] = {}
+
+    def uses(self, variable: str, backend: str | None = None) -> bool:
+        """Return whether `variable`, such as ``backend.lines``, affects the file, or a `backend` section."""
+        if variable not in self._changed:
+            self._changed[variable] = self._lines(_with_other_value(self._variables, variable))
+        usual, changed = self._usual, self._changed[variable]
+        if usual is None or changed is None:  # the real rendering reports the error, if it has one too
+            return True
+        return usual != changed if backend is None else usual.get(backend) != changed.get(backend)
+
+    def uses_key(self, key: Key, variable: str, backend: str | None = None) -> bool:
+        """Return whether the template prints the value of `key`, or the lines that gossip-lb makes of it."""
+        return any(self.uses(name, backend) for name in (key.printed_by, variable) if name)
+
+    def _lines(self, variables: Variables) -> _Lines | None:
+        try:
+            text = self._render(variables)
+        except ConfigError:
+            return None
+        lines: _Lines = {}
+        backend = ""
+        for words in filter(None, map(split_words, text.splitlines())):
+            if words[0] in BACKEND_SECTIONS:
+                backend = "".join(words[1:2])
+            lines.setdefault(backend, []).append(words)
+        return lines
+
+
+def _with_other_value(variables: Variables, variable: str) -> Variables:
+    scope, _, name = variable.rpartition(".")
+    config = variables["config"]
+
+    def changed(table: Variables) -> Variables:
+        return {**table, name: _other_value(table.get(name))}
+
+    match scope:
+        case "backend":
+            tables = {kind: list(map(changed, variables[kind])) for kind in ("backends", "tcp_services")}
+            return {**variables, **tables}
+        case "frontend":
+            return {**variables, "config": {**config, "frontends": list(map(changed, config["frontends"]))}}
+        case "config":
+            return {**variables, "config": changed(config)}
+        case _:
+            return changed(variables)
+
+
+def _other_value(value: object) -> object:
+    """Return a value that a template can print or loop over like `value`, with the opposite truth value."""
+    if isinstance(value, dict):
+        return {} if value else {"x": "x"}
+    return Markup("") if value else "x"
+
+
+def check_support(config: RenderConfig, template: TemplateUse) -> None:
+    """Raise `ConfigError` for a setting that must take effect, and that the `template` ignores."""
+    if config.routes:
+        needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
+        if not all(
+            map(template.uses, ("route_lookup", "route_table") if needs_lookup else ("config.routes",))
+        ):
+            raise ConfigError(
+                f"routes have no effect on the template: use route_lookup and route_table {_SEE_EXAMPLE}, "
+                "or remove the routes"
+            )
+    for setting, key, variable, backend in _essential_settings(config):
+        if not template.uses_key(key, variable, backend):
+            raise ConfigError(
+                f"{setting} has no effect on the template: use {key.printed_by or variable} {_SEE_EXAMPLE}, "
+                "or remove the setting"
+            )
+
+
+def unused_keys(config: RenderConfig, template: TemplateUse) -> list[str]:
+    """Return the general settings that the operator has written, and that the `template` ignores."""
+    names = list(config.written_keys)
+    names += [name for name in ("health_check", "stats_auth") if getattr(config, name)]
+    keys = keys_of(RenderConfig)
+    unused = (name for name in dict.fromkeys(names) if not template.uses_key(keys[name], f"config.{name}"))
+    return [name for name in unused if not template.uses(f"backend.{name}")]
+
+
+def _essential_settings(config: RenderConfig) -> Iterator[tuple[str, Key, str, str | None]]:
+    """Yield the name, declaration, variable and backend of each setting that a template must print."""
+    general = keys_of(RenderConfig)
+    if config.https:
+        yield "[lb.https]", general["https"], "frontend.rules", None
+    for variable in ("global_defaults", "backend.rules") if config.has_waits else ():
+        yield "wait_for_server", general["wait_for_server"], variable, None
+    for name, key in changed_keys_of(config).items():
+        is_old_default = (name, config.health_check_interval) == ("health_check_interval", OLD_CHECK_INTERVAL)
+        if key.is_essential and not is_old_default:
+            yield name, key, f"config.{name}", None
+    for backend, settings in config.backend.items():
+        for name, key in changed_keys_of(settings).items():
+            if not (key.is_derived or key.works_in_any_file):
+                yield f"{name} in [lb.backend.{backend}]", key, f"backend.{name}", backend

@@ -1,0 +1,70 @@
+"""Where `page_cookie` applies, and what it leaves unchanged."""
+
+import re
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.traits import affinity_of, read_traits
+from lb.policy.traffic.inputs import Affinity
+from tests.unit.lb.render.test_affinity import PLAN, WAITS, generated
+
+PAGE = {"page_cookie": "p"}
+
+
+def lines_of(config, backend):
+    return [" ".join(line.words) for line in config.proxies[backend].effective_lines]
+
+
+@pytest.mark.parametrize("general", [{}, WAITS])
+def test_key_adds_only_its_own_rules_and_no_affinity(general):
+    with_key, without = generated(PAGE, **general), generated({}, **general)
+    for name in without.proxies:
+        assert [line for line in lines_of(with_key, name) if "lb_page" not in line] == lines_of(without, name)
+    assert affinity_of(with_key.proxies["api"]) is Affinity.NONE
+    assert read_traits(with_key, "api").has_sessions
+
+
+@pytest.mark.parametrize(
+    ("own", "general", "expected"),
+    [
+        (PAGE, {}, ["p=", ""]),
+        ({}, PAGE, ["p_api=", "p_web="]),
+        ({"page_cookie": ""}, PAGE, ["", "p="]),
+        ({"tcp_listen": (":5432",)}, PAGE, ["", "p="]),
+        ({"sticky_cookie": "s"}, PAGE, ["s insert", "p="]),
+        (PAGE, {"sticky_cookie": "s"}, ["p=", "s insert"]),
+        (PAGE, {"sticky_cookie": "p"}, ["p_api=", "p_web insert"]),
+    ],
+)
+def test_each_backend_has_at_most_one_cookie_with_its_own_name(own, general, expected):
+    texts = ("\n".join(lines_of(generated(own, **general), name)) for name in ("api", "web"))
+    assert ["".join(re.findall(r"\w+=(?=%s;)|\w+ insert", text)) for text in texts] == expected
+
+
+@pytest.mark.parametrize(
+    ("table", "keys", "message"),
+    [
+        (
+            BackendSettings,
+            {"sticky_cookie": "s"},
+            "page_cookie 'p' cannot be combined with sticky_cookie 's'",
+        ),
+        (RenderConfig, {"sticky_cookie": "s"}, "cannot be combined"),
+        (BackendSettings, {"tcp_listen": (":5432",)}, "page_cookie needs HTTP"),
+        (BackendSettings, {"page_cookie": "a'b"}, "page_cookie"),
+        (RenderConfig, {"page_cookie": "%s"}, "page_cookie"),
+    ],
+)
+def test_invalid_table_is_rejected(table, keys, message):
+    with pytest.raises(ConfigError, match=message):
+        table(**PAGE | keys)
+
+
+def test_template_must_print_the_rule_that_follows_the_cookie():
+    template = default_template().replace("backend.cookie_server_rules", "[]")
+    with pytest.raises(ConfigError, match="page_cookie has no effect on the template"):
+        Renderer(RenderConfig(**PAGE), template).render(PLAN)

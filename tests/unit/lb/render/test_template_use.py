@@ -1,0 +1,66 @@
+"""A custom template is judged by the file that it renders, and not by its text."""
+
+import pytest
+
+from gossip.errors import ConfigError
+from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.config.parser import server_options
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer, default_template
+from tests.unit.lb.render.test_affinity import PLAN, STICKY, WAITS
+
+LOOP = "{% for line in backend.lines %}\n    {{ line|safe }}\n{% endfor %}\n"
+ALLOW_LIST = "http-request deny unless { src 10.0.0.0/8 }"
+RESTRICTED = RenderConfig(backend={"api": BackendSettings(lines=(ALLOW_LIST,))})
+END_OF_DEFAULTS = "{% for line in config.defaults_lines %}"
+
+
+def edited(old, new):
+    assert old in default_template()
+    return default_template().replace(old, new)
+
+
+@pytest.mark.parametrize(
+    "loop",
+    [
+        "{# " + LOOP + " #}\n",
+        "# backend.lines\n",
+        LOOP.replace("{{", "# {{"),
+        "{% if false %}\n" + LOOP + "{% endif %}\n",
+        "{% if backend.name == 'web' %}\n" + LOOP + "{% endif %}\n",
+    ],
+)
+def test_template_that_drops_an_address_list_is_rejected(loop):
+    with pytest.raises(ConfigError, match=r"lines in \[lb.backend.api\] has no effect"):
+        Renderer(RESTRICTED, edited(LOOP, loop))
+
+
+def test_template_may_spell_a_variable_differently():
+    assert ALLOW_LIST.encode() in Renderer(RESTRICTED, edited("backend.lines", "backend['lines']")).render(
+        PLAN
+    )
+
+
+def test_general_key_in_a_comment_is_unused():
+    config = RenderConfig(written_keys=("hard_stop_after", "balance", "timeout_client", "user"))
+    assert Renderer(config, edited("hard-stop-after", "# hard-stop-after")).unused_keys() == [
+        "hard_stop_after"
+    ]
+
+
+def with_default(line, settings):
+    template = edited(END_OF_DEFAULTS, f"    {line}\n{END_OF_DEFAULTS}")
+    return parse_config(Renderer(RenderConfig(**settings), template).render(PLAN)).proxies["api"]
+
+
+@pytest.mark.parametrize("settings", [STICKY, WAITS, STICKY | WAITS])
+def test_added_lines_do_not_override_the_values_of_a_template(settings):
+    for line in ("timeout queue 60s", "timeout tarpit 9s", "timeout connect 2s", "option redispatch 2"):
+        assert " ".join(with_default(line, settings).find(*line.split()[:2]).words) == line
+    options = server_options(with_default("default-server observe layer7", settings).default_options)
+    assert options["observe"] == "layer7"
+
+
+def test_cookie_in_a_template_counts_as_affinity():
+    assert with_default("cookie SRV insert dynamic", {}).find("option", "redispatch").words[-1] == "-1"
