@@ -197,7 +197,10 @@ class Controller:
 
     def note_sticky_backends(self, backends: Iterable[str]) -> None:
         """Record which backends tie clients to their servers. Their silent servers are removed later."""
-        self._reconciler.sticky_backends = frozenset(backends)
+        sticky = frozenset(backends)
+        if sticky != self._reconciler.sticky_backends:
+            self._reconciler.sticky_backends = sticky
+            self._trigger.request()  # `decisions` changes only with a decision
 
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""

@@ -330,7 +330,8 @@ def _read_file(path: Path) -> tuple[Source, Source]:
 def _has_misplaced_password(content: Mapping[str, object], table: Mapping[str, object]) -> bool:
     """Search the agent's `content` and the `table` ``[lb]``. A tag or a service may have any name."""
     entries = [[*value.values()] for value in content.values() if isinstance(value, dict)]
-    return _has_password_key([entries, {**table, "backend": None}])
+    outside_backends = {key: value for key, value in table.items() if key != "backend"}
+    return _has_password_key(entries) or _has_password_key(outside_backends)
 
 
 def _has_password_key(value: object) -> bool:

@@ -43,6 +43,9 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
         raise ConfigError("basic_auth_paths has no effect without basic_auth: add USER:PASSWORD")
     if max(len(users), len(paths)) > MAX_ENTRIES:
         raise ConfigError(f"basic_auth: give at most {MAX_ENTRIES} users and {MAX_ENTRIES} paths")
+    if not users:
+        return
+    yield "# basic_auth: respond with 401 unless the request has valid credentials or a public path."
     yield from acl_lines(_PASSWORD_ACL, sorted({digest for user in users for digest in _digests(user)}))
     if paths:
         yield from _PATH_RULES
@@ -50,9 +53,8 @@ def auth_rules(backend: str, users: Sequence[str], paths: Sequence[str]) -> Iter
         for reading in (_PATH, _PATH_WITHOUT_SCRIPT):
             yield from acl_lines(f"lb_protected {reading} -i -m beg", prefixes)
             yield from acl_lines(f"lb_protected {reading} -i -m reg", _repetitions(prefixes))
-    if users:
-        is_public = f"{{ {_PATH} -m beg / }} !lb_protected || " if paths else ""  # false if decoding failed
-        yield f"http-request auth realm {backend} unless {is_public}lb.password"
+    is_public = f"{{ {_PATH} -m beg / }} !lb_protected || " if paths else ""  # false if decoding failed
+    yield f"http-request auth realm {backend} unless {is_public}lb.password"
 
 
 def protected_paths(proxy: Proxy | None) -> tuple[str, ...]:
