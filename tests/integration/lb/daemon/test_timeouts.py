@@ -22,10 +22,13 @@ async def seconds_until_failure(command, *arguments) -> float:
     return trio.current_time() - start
 
 
-async def test_reload_waits_for_the_reload_timeout(site, autojump_clock):
-    async with opened(lb_config(site, reload_timeout="3s", **WITHOUT_HAPROXY)) as daemon:
+async def test_start_and_reload_wait_for_the_reload_timeout(site, autojump_clock):
+    async with opened(lb_config(site, reload_timeout="2s", **WITHOUT_HAPROXY)) as daemon:
+        start = trio.current_time()
+        assert not await daemon._haproxy.wait_ready()
+        assert trio.current_time() - start == pytest.approx(2, abs=0.1)
         waited = await seconds_until_failure(daemon._haproxy.load_config, parse_config(site.content({})))
-    assert waited == pytest.approx(3, abs=0.5)
+    assert waited == pytest.approx(2, abs=0.1)
 
 
 async def test_commands_wait_for_the_runtime_timeout(site, autojump_clock):
