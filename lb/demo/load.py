@@ -1,7 +1,7 @@
 """A strict load generator: every request that does not get a 200 response counts as failed.
 
 The generator never retries, and it reuses keep-alive connections without checking that they are still open.
-Naive clients behave the same command, and lose requests when a load balancer closes their connections.
+Naive clients behave the same way, and lose requests when a load balancer closes their connections.
 """
 
 from collections import Counter
