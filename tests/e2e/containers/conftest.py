@@ -12,7 +12,16 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.containers.build import PREFIX, build_site
-from tests.e2e.containers.engine import ROOT, ComposeSite, Images, Standalone, internal_network, run
+from tests.e2e.containers.engine import (
+    COMPOSE_V2,
+    ROOT,
+    ComposeSite,
+    Images,
+    Standalone,
+    install_compose_v2,
+    internal_network,
+    run,
+)
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.abilities import require
 from tests.support.waiting import eventually
@@ -43,12 +52,8 @@ def new_site(images: Images) -> Callable[..., ComposeSite]:
 @pytest.fixture(scope="session")
 def compose_v2(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     """A value for DOCKER_CONFIG with which ``docker compose`` is the one from ``make system-peers``."""
-    program = ROOT / ".peers/compose/bin/docker-compose"
-    require(str(program), request.config)
-    plugins = tmp_path_factory.mktemp("docker") / "cli-plugins"
-    plugins.mkdir()
-    (plugins / program.name).symlink_to(program)
-    return str(plugins.parent)
+    require(str(COMPOSE_V2), request.config)
+    return install_compose_v2(tmp_path_factory.mktemp("docker"))
 
 
 @pytest.fixture(scope="session")

@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
+from pathlib import Path
 from typing import Any
 
 from tests.support.isolation import free_port_on
@@ -20,6 +21,7 @@ from tests.support.waiting import NotReadyError
 
 BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
 BUNDLED_PYTHON = "/opt/gossip/runtime/gossip-runtime"
+COMPOSE_V2 = ROOT / ".peers/compose/bin/docker-compose"
 PROJECT_LABEL = "com.docker.compose.project"
 COMMAND_TIMEOUT = 60.0
 BUILD_TIMEOUT = 600.0
@@ -62,6 +64,14 @@ def compose_command() -> tuple[str, ...]:
         if plugin.returncode == 0:
             return ("docker", "compose")
     return ("docker-compose",) if shutil.which("docker-compose") else ()
+
+
+def install_compose_v2(folder: Path) -> str:
+    """Link `COMPOSE_V2` into `folder` as Docker's plugin, and return the value for DOCKER_CONFIG."""
+    plugins = folder / "cli-plugins"
+    plugins.mkdir(parents=True)
+    (plugins / COMPOSE_V2.name).symlink_to(COMPOSE_V2)
+    return str(folder)
 
 
 @cache
