@@ -109,7 +109,8 @@ def test_a_long_run_of_slashes_does_not_avoid_the_route_to_a_protected_backend(s
 
 
 def test_the_manuals_line_removes_only_the_passwords_header(site):
-    settings, lines = blocks(HAPROXY, "Require a password")
+    settings, diff = blocks(HAPROXY, "Require a password")
+    _, _, lines = diff.partition("+")
     probe = ', "http-request return status 403 if { req.hdr(authorization) -m found }"]'
     site.start(settings + lines.replace("]", probe), **WAITING_AND_STICKY)
     for path in ("/", "/admin"):
