@@ -30,6 +30,7 @@ CONNECTIONS = 16
 RUN_TIMEOUT = 120.0
 PROXY_CORE, LOAD_CORE = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 RETRY_ON = "retry-on conn-failure empty-response"
+FILE_HEADER, PAGE_HEADER = "Cookie: page=web-1", "Accept: text/html"
 DEFAULTS = "defaults\n mode http\n timeout connect 4s\n timeout client 50s\n timeout server 50s\n"
 
 
@@ -44,11 +45,14 @@ def minimal_file(port: int, origin: int, *defaults_lines: str) -> str:
     return DEFAULTS + "\n".join(lines) + "\n"
 
 
-def generated_file(port: int, origin: int, folder: Path, wait_for_server: str = "") -> str:
+def generated_file(
+    port: int, origin: int, folder: Path, wait_for_server: str = "", page_cookie: str = ""
+) -> str:
     """Return the file that gossip-lb generates with default settings. Its sockets are in `folder`."""
     config = RenderConfig(
         frontends=(Frontend(binds=(f"{HOST}:{port}",)),),
         wait_for_server=wait_for_server,
+        page_cookie=page_cookie,
         directory=str(folder),
         admin_socket=str(folder / f"{port}.sock"),
         state_file=os.devnull,
@@ -70,6 +74,7 @@ def files_for(origin: int, folder: Path) -> dict[str, Callable[[int], str]]:
         "minimal, with our `retry-on`": lambda port: minimal_file(port, origin, RETRY_ON),
         "generated": lambda port: generated_file(port, origin, folder),
         "generated, with `wait_for_server`": lambda port: generated_file(port, origin, folder, "30s"),
+        "generated, with `page_cookie` too": lambda port: generated_file(port, origin, folder, "30s", "page"),
     }
 
 
@@ -90,9 +95,10 @@ def on_core(core: int) -> tuple[str, ...]:
     return "taskset", "--cpu-list", str(core)
 
 
-def microseconds_per_request(pid: int, port: int, requests: int) -> float:
+def microseconds_per_request(pid: int, port: int, requests: int, header: str) -> float:
     """Send `requests` to `port`, and return the CPU time that the process `pid` needs for each."""
     load = ["h2load", "--h1", "-n", str(requests), "-c", str(CONNECTIONS), f"http://{HOST}:{port}/"]
+    load += ["-H", header]
     before = cpu_seconds(pid)
     output = subprocess.check_output([*on_core(LOAD_CORE), *load], text=True, timeout=RUN_TIMEOUT)
     used = cpu_seconds(pid) - before
@@ -101,7 +107,7 @@ def microseconds_per_request(pid: int, port: int, requests: int) -> float:
     return 1e6 * used / requests
 
 
-def measure(folder: Path, rounds: int, requests: int) -> dict[str, list[float]]:
+def measure(folder: Path, rounds: int, requests: int, header: str = FILE_HEADER) -> dict[str, list[float]]:
     """Return the microseconds per request in each round, by the name of the file."""
     origin = free_port()
     with ExitStack() as stack:
@@ -113,7 +119,7 @@ def measure(folder: Path, rounds: int, requests: int) -> dict[str, list[float]]:
         samples: dict[str, list[float]] = {name: [] for name in proxies}
         for _ in range(1 + rounds):
             for name, (pid, port) in proxies.items():
-                samples[name].append(microseconds_per_request(pid, port, requests))
+                samples[name].append(microseconds_per_request(pid, port, requests, header))
     return {name: values[1:] for name, values in samples.items()}  # the first round warms up
 
 
@@ -131,14 +137,16 @@ def main(arguments: list[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.data_path", description=__doc__)
     parser.add_argument("--rounds", type=int, default=100, help="at least 2 [default: %(default)s]")
     parser.add_argument("--requests", type=int, default=10_000, help="in each run [default: %(default)s]")
+    parser.add_argument("--pages", action="store_true", help="request pages instead of a page's files")
     options = parser.parse_args(arguments)
     if options.rounds < 2 or options.requests < CONNECTIONS:
         parser.error(f"give at least 2 rounds and {CONNECTIONS} requests")
     for program in ("haproxy", "h2load"):
         if shutil.which(program) is None:
             parser.error(f"{program} is not on the PATH: run `make bench-data-path`, which fetches it")
+    header = PAGE_HEADER if options.pages else FILE_HEADER
     with TemporaryDirectory() as folder:
-        print(report(measure(Path(folder), options.rounds, options.requests)))
+        print(report(measure(Path(folder), options.rounds, options.requests, header)))
 
 
 if __name__ == "__main__":

@@ -37,6 +37,7 @@ def cookie_rules(cookie: str, own_cookie: str) -> Iterator[str]:
 
     The cookies are dynamic, because HAProxy 2.6 cannot add a server with a fixed cookie at run time.
     """
+    yield "# sticky_cookie: keep each client on one server."
     if own_cookie != cookie:
         yield (
             f"http-request add-header Cookie {own_cookie}=%[req.cook({cookie})] "

@@ -13,7 +13,7 @@ listener of the new worker. The socket is abstract, because a chroot would hide 
 The other lines make the two passes act like one: each rule of the backend runs once, and the PROXY protocol
 carries the client's address. A request header carries what the first pass has removed, and a response header
 lets the first pass make all error pages. A backend for which that is impossible gets a single rule that waits
-before the first connection attempt. `_blockers` decides that.
+before the first connection attempt. `lb.haproxy.render.wait_blockers` decides that.
 """
 
 import re
@@ -28,6 +28,7 @@ from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
 from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, LISTENER_SLOTS, NO_SERVER_RULE, state_fetches
+from lb.haproxy.render.wait_blockers import cookie_name, find_blockers, free_counters, rule_that_reads_server
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
@@ -49,26 +50,6 @@ _IS_CACHEABLE = (
 _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"
-_SERVER_CHOICE = ("balance", "use-server", "stick", "default-server", "server", "server-template")
-_SECOND_PASS_LINES = (*_SERVER_CHOICE, "tcp-request", "tcp-response", "force-persist", "ignore-persist")
-_CLIENT_STATE = re.compile(
-    r"\bvar\((?:txn|req|sess)\.|\bssl_(?:fc|c_)|send-proxy-v2-ssl|proxy-v2-options|capture\.req|%ID\b"
-    r"|\bunique-id|\bcache-store|\bsc\d?_|\bsc-(?:inc|set|add)|\b(?:fe|so)_(?:name|id)\b"
-)
-"""Matches what only the first pass knows."""
-_SERVER_STATE = re.compile(r"%(?:\{[^}]*\})?s[ip]?\b|\bsrv_(?:name|id)\b|\bbc_")
-"""Matches what only the second pass knows."""
-_SERVER_HEADER = re.compile(f"-header .*(?:{_SERVER_STATE.pattern})")
-_NAMED_BY_CLIENT = re.compile(r"use-server .?%\[(?:req\.|hdr|cook|url|path)(?!.*,map)")
-"""Matches a server's name that a client can choose, and that could therefore be the backup server's."""
-_COUNTER = re.compile(r"track-sc\(?(\d+)")
-_BLOCKING_LINES = (
-    *(("option", name) for name in ("allbackups", "originalto", "forwarded")),
-    *(("http-request", name) for name in ("set-timeout", "set-dst", "set-dst-port")),
-    *(("redirect",), ("tcp-request", "content")),
-)
-_BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace", "source", "crt"))
-"""With ``crt``, the listener would let any local process use HAProxy's client certificate."""
 _CANCELLED_OPTIONS = {"ssl": "no-ssl", "check": "no-check", "agent-check": "no-agent-check"}
 
 
@@ -110,29 +91,27 @@ def plan_waiting(
     """
     if not any(waits.values()):
         return {}
-    counted = {backend: line for backend, line, counts_servers in state_fetches(sections) if counts_servers}
-    site, backlog = _site_id(sections, directory), _backlog(sections, sum(map(bool, waits.values())))
+    # The backup server would change the result of a line that counts a backend's servers.
+    counting_lines = {each.backend: each.line for each in state_fetches(sections) if each.counts_servers}
+    site = _site_id(sections, directory)
+    backlog = _backlog(sections, backends=sum(seconds > 0 for seconds in waits.values()))
     all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
-    found = {}
+    plans = {}
     for proxy in proxies:
         name = proxy.section.name
-        if not (milliseconds := round(waits.get(name, 0.0) * 1000)):
-            routes = proxy.find("use_backend") or proxy.find("default_backend")
-            found[name] = Waiting(() if routes or proxy.find("option", "abortonclose") else NO_WAIT_LINES)
+        milliseconds = round(waits.get(name, 0.0) * 1000)
+        if not milliseconds:
+            plans[name] = _do_not_wait(proxy)
             continue
         frontends = [each for each in all_frontends if _can_route(each, name)]
-        counters = _counter_rules([*frontends, proxy])
-        free_counters = [counter for counter in "210" if counter not in counters]
-        blocker = counted.get(name) or next(_blockers(proxy, frontends), None)
-        if blocker or not free_counters:
-            found[name] = _wait_in_backend(
-                proxy, milliseconds, _limits_rule(frontends), blocker or counters["2"]
-            )
+        blocker = counting_lines.get(name) or next(find_blockers(proxy, frontends), None)
+        if blocker is not None:
+            plans[name] = _wait_in_backend(proxy, milliseconds, _limits_rule(frontends), blocker)
             continue
         socket = f"abns@gossip-lb-{sha256(f'{site} {name}'.encode()).hexdigest()[:16]}"
-        listener = _Listener(milliseconds, socket, backlog, free_counters[0], frontends)
-        found[name] = _wait_in_listener(proxy, listener)
-    return found
+        counter = free_counters([*frontends, proxy])[0]
+        plans[name] = _wait_in_listener(proxy, _Listener(milliseconds, socket, backlog, counter, frontends))
+    return plans
 
 
 def listener_section(backends: Iterable[Waiting]) -> tuple[str, ...]:
@@ -141,6 +120,7 @@ def listener_section(backends: Iterable[Waiting]) -> tuple[str, ...]:
     if not lines:
         return ()
     general = (
+        "# wait_for_server: requests wait here, and then pass their backend a second time.",
         "mode http",
         "# The first pass enforces the client's timeouts.",
         *(f"timeout {name} 24d" for name in ("client", "connect", "server")),
@@ -178,12 +158,6 @@ def _limits_rule(frontends: Iterable[Proxy]) -> str:
     return f"http-request {wait_for_server.LIMITS_ACTION} str(/{pairs})"
 
 
-def _counter_rules(proxies: Iterable[Proxy]) -> dict[str, Line]:
-    """Return a rule for each stick counter that `proxies` use. HAProxy ignores a counter's second rule."""
-    lines = (line for proxy in proxies for line in proxy.effective_lines)
-    return {number: line for line in lines for number in _COUNTER.findall(" ".join(line.words))}
-
-
 def _backlog(sections: Sequence[Section], backends: int) -> int:
     """Return a backlog at which the queues of all `backends` together stay below the global ``maxconn``.
 
@@ -194,29 +168,12 @@ def _backlog(sections: Sequence[Section], backends: int) -> int:
     return min([MAX_BACKLOG, *(max(1, limit // (backends + 3)) for limit in limits if limit)])
 
 
-def _blockers(proxy: Proxy, frontends: Iterable[Proxy]) -> Iterator[Line]:
-    """Yield the lines of `proxy` and its `frontends` that a backup server or a second pass would change."""
-    for frontend in (each for each in frontends if each != proxy):
-        yield from filter(None, (_rule_that_reads(frontend, each, _SERVER_HEADER) for each in RESPONSE_RULES))
-    found = filter(None, (proxy.find(*words) for words in _BLOCKING_LINES))
-    yield from (line for line in found if line.words[0] != "no")
-    own, sticky_value = set(proxy.section.lines), f"%[req.cook({_cookie_name(proxy)})]"
-    for line in (*proxy.effective_lines, *proxy.section.lines):
-        keyword = line.words[0]
-        if keyword in ("http-request", *RESPONSE_RULES) and line not in own:
-            yield line  # the rules of a ``defaults`` section run before a rule could skip them
-        if keyword in _SECOND_PASS_LINES and _CLIENT_STATE.search(" ".join(line.words)):
-            yield line
-        if _NAMED_BY_CLIENT.match(" ".join(line.words[:2])) and line.words[1] != sticky_value:
-            yield line
-        if keyword == "default-server" and not _BLOCKING_OPTIONS.isdisjoint(line.words):
-            yield line
-        if keyword in ("server", "server-template") and "backup" in line.words[3:]:
-            yield line
-    for keyword in RESPONSE_RULES:
-        needs_second_pass = _rule_that_reads(proxy, keyword, _SERVER_STATE)
-        if needs_second_pass and _rule_that_reads(proxy, keyword, _CLIENT_STATE):
-            yield needs_second_pass
+def _do_not_wait(proxy: Proxy) -> Waiting:
+    """Return the lines that cancel the option which `proxy` inherits for the backends that wait."""
+    is_frontend_too = proxy.find("use_backend") or proxy.find("default_backend")
+    if is_frontend_too or proxy.find("option", "abortonclose"):
+        return Waiting()
+    return Waiting(NO_WAIT_LINES)
 
 
 def _wait_in_backend(proxy: Proxy, milliseconds: int, limits_rule: str, blocker: Line) -> Waiting:
@@ -226,7 +183,10 @@ def _wait_in_backend(proxy: Proxy, milliseconds: int, limits_rule: str, blocker:
         f"because of '{' '.join(blocker.words)}', requests wait only if they arrive while no server is UP, "
         "and fail if HAProxy is reloaded meanwhile"
     )
-    return Waiting((*_options(proxy), f"{limits_rule} if {{ nbsrv eq 0 }}", rule), limitation=limitation)
+    label = "# wait_for_server: hold new requests while no server is UP."
+    return Waiting(
+        (label, *_options(proxy), f"{limits_rule} if {{ nbsrv eq 0 }}", rule), limitation=limitation
+    )
 
 
 def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
@@ -239,15 +199,18 @@ def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
         *(["proto h2"] if ("proto", "h2") in pairwise(proxy.default_options) else ()),
     )
     lines = (
+        f"# wait_for_server: a backup server leads to {WAIT_NAME}. Its huge maxconn shows its use.",
         *_options(proxy),
         " ".join(server),
+        "# Prepare a request that will wait. Its second pass skips all later request rules.",
         *_request_rules(proxy, listener),
         *_forwardfor_rules(proxy),
         f"http-request allow if {_SECOND_PASS}",
+        "# Give a request that has waited the same response as any other request.",
         f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {_HAS_WAITED}",
         *(f"http-response deny deny_status {n} if {{ var(txn.lb_error) -m str {n} }}" for n in _ERRORS),
         f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",
-        *(_cookie_rules(proxy, line) if (line := proxy.find("cookie")) and "insert" in line.words else ()),
+        *_cookie_rules(proxy),
         *_response_rules(proxy),
     )
     return Waiting(lines, tuple(_listener_lines(proxy, listener)))
@@ -269,7 +232,7 @@ def _request_rules(proxy: Proxy, listener: _Listener) -> Iterator[str]:
             with_wait = f"be_server_timeout,add({listener.milliseconds})"
             yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
     yield NO_SERVER_RULE
-    cookie = _cookie_name(proxy)
+    cookie = cookie_name(proxy)
     if proxy.find("use-server", f"%[req.cook({cookie})]"):  # a client must not name the backup server
         is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
         yield rf"http-request replace-header Cookie '(.*?){WAIT_NAME}.*' '\1-' if {is_named}"
@@ -295,8 +258,12 @@ def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
         # The first pass would retry a 503, and so wait again.
         yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({_ERROR_HEADER}) 503 }}"
-    # Restore what the first pass has removed from the sticky cookie.
-    cookie, server = _cookie_name(proxy), "%[var(txn.lb_sticky)]"
+    yield from _restore_cookie(proxy, is_backend)
+
+
+def _restore_cookie(proxy: Proxy, is_backend: str) -> Iterator[str]:
+    """Yield the listener's rule that restores what the first pass has removed from the sticky cookie."""
+    cookie, server = cookie_name(proxy), "%[var(txn.lb_sticky)]"
     is_sticky = f"{is_backend} {{ var(txn.lb_sticky) -m found }}"
     if (line := proxy.find("cookie")) and "prefix" in line.words:
         before_value = f"^((.*; *)?{re.escape(cookie)}=)"
@@ -324,16 +291,14 @@ def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
 
 
-def _cookie_name(proxy: Proxy) -> str:
-    return unquoted("".join(line.words[1:2])) if (line := proxy.find("cookie")) else ""
-
-
-def _cookie_rules(proxy: Proxy, cookie: Line) -> Iterator[str]:
+def _cookie_rules(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert.
 
     Unless the first pass ignores persistence, it expires that cookie, because the backup server has none.
     """
-    name = _cookie_name(proxy)
+    cookie, name = proxy.find("cookie"), cookie_name(proxy)
+    if cookie is None or "insert" not in cookie.words:
+        return
     if not proxy.has_option("persist") and not proxy.find("force-persist"):
         # A draining server still serves its sticky clients, and shows in ``connslots``.
         yield f"ignore-persist if {HAS_NO_SERVER} {{ connslots 0:{LISTENER_SLOTS + 1} }}"
@@ -356,14 +321,9 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that skip the operator's response rules in the pass that lacks their values."""
     for keyword in RESPONSE_RULES:
         if proxy.find(keyword) is not None:
-            needs_server = _rule_that_reads(proxy, keyword, _SERVER_STATE) is not None
+            needs_server = rule_that_reads_server(proxy, keyword) is not None
             is_forwarded = f"{_HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
             yield f"{keyword} allow if {is_forwarded if needs_server else _SECOND_PASS}"
-
-
-def _rule_that_reads(proxy: Proxy, keyword: str, values: re.Pattern[str]) -> Line | None:
-    rules = (line for line in proxy.effective_lines if line.words[0] == keyword)
-    return next((line for line in rules if values.search(" ".join(line.words))), None)
 
 
 def _site_id(sections: Sequence[Section], directory: str) -> str:

@@ -20,7 +20,7 @@ pages and /healthz need that server.
 
 With HTTPS_HOST set, the site has the usual production settings: it accepts only that host name, and it
 redirects requests that did not arrive over HTTPS. While the file ``error-share`` exists, the share of pages
-that it names fails.
+that it names fails. With HAS_SCRIPT set, a page links a script that only its own release has.
 """
 
 import os
@@ -105,7 +105,12 @@ def page(request, seconds: str = "0") -> HttpResponse:
         connection.shutdown(socket.SHUT_RDWR)
     if fault.startswith("answers-500") or random.SystemRandom().random() < error_share():
         raise RuntimeError("this page fails")
-    return HttpResponse(RELEASE, headers={"X-Server": os.environ["HOST_NAME"]})
+    body = f'<script src="/static/{RELEASE}.js"></script>' if "HAS_SCRIPT" in os.environ else RELEASE
+    return HttpResponse(body, headers={"X-Server": os.environ["HOST_NAME"]})
+
+
+def script(_request) -> HttpResponse:
+    return HttpResponse(headers={"X-Server": os.environ["HOST_NAME"]})
 
 
 def health(_request) -> HttpResponse:
@@ -117,5 +122,11 @@ def broken(_request) -> HttpResponse:
     raise RuntimeError("this page fails on every host")
 
 
-urlpatterns = [path("healthz", health), path("broken", broken), path("", page), path("<seconds>", page)]
+urlpatterns = [
+    path("healthz", health),
+    path("broken", broken),
+    path(f"static/{RELEASE}.js", script),
+    path("", page),
+    path("<seconds>", page),
+]
 application = get_wsgi_application()

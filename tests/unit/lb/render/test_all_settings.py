@@ -16,7 +16,9 @@ from lb.policy.plan import PlanConfig, Registration, make_plan
 
 EXPECTED = Path(__file__).with_name("all_settings.cfg")
 BACKENDS = {
-    "web": BackendSettings(health_check="/up", health_check_host="shop.example", health_check_https=True),
+    "web": BackendSettings(
+        health_check="/up", health_check_host="shop.example", health_check_https=True, page_cookie="PAGE"
+    ),
     "api": BackendSettings(
         balance="leastconn", health_check_interval="2s", timeout_check="7s", maintenance=True
     ),

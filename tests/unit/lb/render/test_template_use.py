@@ -6,8 +6,9 @@ from gossip.errors import ConfigError
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.render_config import RenderConfig, with_routes
 from lb.haproxy.render.renderer import Renderer, default_template
+from lb.haproxy.render.routes import parse_routes
 from tests.unit.lb.render.test_affinity import PLAN, STICKY, WAITS
 
 LOOP = "{% for line in backend.lines %}\n    {{ line|safe }}\n{% endfor %}\n"
@@ -47,6 +48,27 @@ def test_general_key_in_a_comment_is_unused():
     assert Renderer(config, edited("hard-stop-after", "# hard-stop-after")).unused_keys() == [
         "hard_stop_after"
     ]
+
+
+def test_routes_and_timeouts_need_their_variables():
+    config = RenderConfig(backend={"api": BackendSettings(timeout_server="9s")})
+    config = with_routes(config, parse_routes({"*": "api"}, ["api"]))
+    assert b"timeout server 9s" in Renderer(config, default_template() + "# edited\n").render(PLAN)
+    with pytest.raises(ConfigError, match="timeout_server in"):
+        Renderer(config, edited("timeout {{ name }}", "# timeout {{ name }}"))
+
+
+def test_template_that_needs_all_backends_is_judged_when_they_are_known():
+    config = RenderConfig(backend={"web": BackendSettings(lines=(ALLOW_LIST,))})
+    renderer = Renderer(config, edited(LOOP, "# {{ backends[1].name }}\n"))
+    with pytest.raises(ConfigError, match="has no effect"):
+        renderer.render(PLAN)
+
+
+def test_template_that_prints_only_some_rules_cannot_drop_a_password():
+    config = RenderConfig(backend={"api": BackendSettings(basic_auth=("a:b",))})
+    with pytest.raises(ConfigError, match="basic_auth has no effect"):
+        Renderer(config, edited("in backend.rules", "in backend.rules if 'realm' not in rule")).render(PLAN)
 
 
 def with_default(line, settings):
