@@ -1,0 +1,329 @@
+"""A model of Docker, Compose and the agents, as far as deploy/compose/update can see them.
+
+The programs ``docker``, ``docker-compose``, ``date`` and ``sleep`` are one small client, which sends its
+arguments to the test's process. Time is virtual. tests/e2e/containers has the tests with the real programs.
+"""
+
+import itertools
+import json
+import os
+import re
+import shlex
+import signal
+import socket
+import subprocess
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryFile
+from zlib import crc32
+
+from gossip.drain.name_suffixes import NEW_SUFFIXES, UNCHECKED_SUFFIX
+from tests.support.paths import ROOT
+
+UPDATE = ROOT / "deploy/compose/update"
+LABEL = "com.docker.compose"
+CLIENT = r"""#!/bin/bash
+exec 3<>"/dev/tcp/127.0.0.1/$FAKE_PORT"
+printf '%s\0' "$COMPOSE_PROJECT_NAME" "$COMPOSE_FILE" "$COMPOSE_ENV_FILES" "${0##*/}" "$@" >&3
+echo >&3
+read -r -N 65536 script <&3
+eval "$script"
+"""
+COMMANDS = {"0.2": {"undrain"}, "0.6": {"undrain", "ready"}, "0.7": {"drain", "undrain", "ready", "admit"}}
+
+
+class CommandError(Exception):
+    def __init__(self, message: str, code: int = 1) -> None:
+        super().__init__(message)
+        self.code = code
+
+
+@dataclass(frozen=True)
+class Release:
+    image: str
+    agent: str = "0.7"  # a key of COMMANDS, or "" for an image without the agent
+    check_code: int = 0
+    crashes: bool = False
+    health: Callable[[float], str] = lambda _: "none"  # by the seconds since the start
+    health_test: str = "true"
+
+
+@dataclass
+class Container:
+    id: str
+    name: str
+    release: Release
+    labels: dict[str, str]
+    settings: str = ""
+    status: str = "created"
+    started_at: float = -1000
+    dns_name: str = ""
+    is_drained: bool = False
+
+    @property
+    def endpoint(self) -> str:
+        return f"web={self.name.partition('.')[0]}:80"
+
+
+@dataclass
+class FakeDocker:
+    """A daemon with the service `web`. A Compose file or environment file has lines of its settings."""
+
+    directory: Path
+    release: Release = field(default_factory=lambda: Release("old"))
+    has_labels: bool = False
+    is_swarm: bool = False
+    has_plugin: bool = True
+    kill_after: str = ""  # an entry of `events`
+    kill_signal: int = signal.SIGKILL
+    now: float = 0
+    containers: list[Container] = field(default_factory=list)
+    events: list[str] = field(default_factory=list)  # such as "stop shop-web-1"
+    checks: list[str] = field(default_factory=list)  # the command lines that judged a container
+
+    def __post_init__(self) -> None:
+        self._numbers = itertools.count(1)
+        self._agent = Container(
+            "a" * 12, "agent", Release("agent"), _labels("shop", "agent"), status="running"
+        )
+        self._programs = self.directory.parent / "bin"
+        self._programs.mkdir()
+        for name in ("docker", "docker-compose", "date", "sleep"):
+            (self._programs / name).write_text(CLIENT)
+            (self._programs / name).chmod(0o755)
+        self.directory.mkdir()
+        self.write("compose.yaml", "restart: always")
+
+    def write(self, name: str, *lines: str) -> None:
+        (self.directory / name).parent.mkdir(exist_ok=True)
+        (self.directory / name).write_text("".join(f"    {line}\n" for line in lines))
+
+    def up(self, *states: str, project: str = "", files: str = "", env_files: str = "") -> None:
+        """Create one container in each of `states`, and then build a new release."""
+        self._compose(project, files, env_files, "up", "-d", f"web={len(states)}", "web")
+        for container, state in zip(self.containers, states, strict=True):
+            container.status, container.started_at = state, -1000
+        self.release = Release("new")
+        self.events.clear()
+
+    def update(self, flags: str = "", variables: str = "") -> tuple[int, str]:
+        return self.sh(f"{variables} exec {shlex.quote(str(UPDATE))} web {flags}")
+
+    def sh(self, command: str, output: int | None = None) -> tuple[int, str]:
+        """Run a command, and return its exit code and its output."""
+        with socket.create_server(("127.0.0.1", 0)) as listener, TemporaryFile("w+") as log:
+            listener.settimeout(0.02)
+            env = {
+                "PATH": f"{self._programs}:{os.defpath}",
+                "FAKE_PORT": str(listener.getsockname()[1]),
+                "TMPDIR": str(self._programs),
+                "PWD": str(self.directory),
+            }
+            process = subprocess.Popen(
+                ["sh", "-c", command],
+                stdin=subprocess.DEVNULL,
+                cwd=self.directory,
+                env=env,
+                stderr=output or log,
+                process_group=0,
+            )
+            try:
+                while process.poll() is None:
+                    with suppress(TimeoutError, ConnectionError), listener.accept()[0] as client:
+                        self._respond(client, process)
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+                process.wait()
+            log.seek(0)
+            return process.returncode, log.read()
+
+    def _respond(self, client: socket.socket, process: subprocess.Popen[bytes]) -> None:
+        with client.makefile() as stream:
+            request = stream.readline()
+        try:
+            text = self._run(*request.split("\0")[:-1]) if request else ""
+            script = f"echo {shlex.quote(text)}" if text else ""
+        except CommandError as error:
+            script = f"echo {shlex.quote(str(error))} >&2; exit {error.code}"
+        if self.kill_after in self.events:
+            self.kill_after = ""
+            process.send_signal(self.kill_signal)
+        client.sendall(script.encode())
+
+    def _run(self, project: str, files: str, env_files: str, *command: str) -> str:
+        match command:
+            case ["date", "+%s"]:
+                return str(int(self.now))
+            case ["sleep", seconds]:
+                self.now += 20 * float(seconds)  # so that a wait takes few rounds
+                return ""
+            case ["docker", "compose", *_] if not self.has_plugin:
+                raise CommandError("unknown command")
+            case ["docker", "compose", *arguments]:
+                return self._compose(project, files, env_files, *arguments)
+            case ["docker-compose", *arguments]:
+                return self._compose(project, files, "", *arguments)
+        return self._docker(*command[1:])
+
+    def _docker(self, *arguments: str) -> str:
+        match arguments:
+            case ["info", *_]:
+                return "active" if self.is_swarm else "inactive"
+            case ["ps", *flags]:
+                everything = [*reversed(self.containers), self._agent]
+                return "\n".join(each.id for each in everything if self._is_listed(each, flags))
+            case ["inspect", "-f", template, *ids]:
+                return "\n".join(_render(template, self._find(each)) for each in ids)
+            case ["exec", identity, *command]:
+                return self._execute(self._find(identity), *command)
+            case ["logs", *_]:
+                return "the application's log"
+        self._change(arguments[0], self._find(arguments[1]), *arguments[2:])
+        return ""
+
+    def _find(self, identity: str) -> Container:
+        for container in (*self.containers, self._agent):
+            if container.id == identity:
+                return container
+        raise CommandError(f"no such container: {identity}")
+
+    def _change(self, verb: str, container: Container, name: str = "") -> None:
+        match verb:
+            case "start":
+                container.status = "restarting" if container.release.crashes else "running"
+                container.started_at, container.dns_name = self.now, container.name
+                container.is_drained = container.release.agent == "0.7" and self.would_start_drained(
+                    container
+                )
+            case "stop":
+                container.status = "exited"
+            case "rm" if container.status in ("exited", "created"):
+                self.containers.remove(container)
+            case "rename" if container.status != "restarting" and name != container.name:
+                container.name = name
+                if not self.is_swarm:
+                    container.dns_name = name
+            case _:
+                raise CommandError(f"cannot {verb} {container.name}, which is {container.status}")
+        self.events.append(f"{verb} {container.name}")
+
+    def would_start_drained(self, container: Container) -> bool:
+        if self.has_labels:
+            return container.name.endswith(NEW_SUFFIXES)
+        return container.dns_name.endswith(UNCHECKED_SUFFIX)
+
+    def _is_listed(self, container: Container, flags: list[str]) -> bool:
+        filters = [flag.split("=", 1) for flag in flags if "=" in flag]
+        health = container.release.health(self.now - container.started_at)
+        facts = {"id": container.id, "name": container.name, "status": container.status, "health": health}
+        for kind, fact in facts.items():
+            patterns = [value if kind == "name" else f"^{value}" for key, value in filters if key == kind]
+            if not re.search("|".join(patterns), fact):
+                return False
+        if "-a" not in flags and container.status in ("exited", "created"):
+            return False
+        labels = set(map("=".join, container.labels.items()))
+        return all(value in labels for key, value in filters if key == "label")
+
+    def _compose(self, project: str, files: str, env_files: str, *arguments: str) -> str:
+        if arguments[0] == "--env-file":
+            return self._compose(project, files, *arguments[1:])
+        defaults = [
+            name for name in ("compose.yaml", "compose.override.yaml") if (self.directory / name).exists()
+        ]
+        paths = [self.directory / name for name in (files.split(":") if files else defaults)]
+        env_paths = [self.directory / name for name in env_files.split(",") if name]
+        settings = "".join(path.read_text() for path in paths + env_paths)
+        project = project or "shop"
+        if arguments == ("config", "web") and not self.has_plugin:
+            raise CommandError("usage: config [options]")
+        if arguments == ("config",) and "profiles:" in settings:
+            return "services: {}"
+        if arguments[0] == "config":
+            return f"services:\n  db:\n    container_name: db\n  web:\n{settings}"
+        if arguments[0] == "ps":
+            return self._docker(
+                "ps", *arguments, f"label={LABEL}.project={project}", f"label={LABEL}.service=web"
+            )
+        if arguments[0] == "up":
+            labels = _labels(project, "web") | {
+                f"{LABEL}.project.working_dir": str(paths[0].parent),
+                f"{LABEL}.project.config_files": ",".join(map(str, paths)),
+                f"{LABEL}.project.environment_file": ",".join(map(str, env_paths)),
+                f"{LABEL}.config-hash": str(crc32(settings.encode())),
+                "gossip.service": "web" if self.has_labels else "",
+            }
+            self._scale(int(arguments[-2].removeprefix("web=")), labels, settings, starts="-d" in arguments)
+        return ""
+
+    def _scale(self, count: int, labels: dict[str, str], settings: str, *, starts: bool) -> None:
+        assert count >= len(self.containers), "Compose would remove a container of its own choice"
+        if any(each.status == "paused" for each in self.containers):
+            raise CommandError("cannot start a paused container")
+        for number in itertools.islice(self._numbers, count - len(self.containers)):
+            self.containers.append(
+                Container(f"{number:012x}", f"shop-web-{number}", self.release, labels, settings)
+            )
+            self.events.append(f"create shop-web-{number}")
+        for container in self.containers:
+            if starts and container.status in ("created", "exited"):
+                self._change("start", container)
+                if "post_start" in settings:
+                    self.events.append(f"hook {container.name}")
+
+    def _execute(self, container: Container, program: str, verb: str, *flags: str) -> str:
+        if container.status != "running" or not container.release.agent:
+            raise CommandError("cannot execute")
+        if program == "timeout":  # the check of version 0.2
+            self.checks.append("undrain")
+            return ""
+        if verb == "--version":
+            return container.release.agent
+        if (verb, *flags) == ("info", "--format", "json"):
+            info = {"agent": {"name": container.name.partition(".")[0]}, "tags": {"name": "other"}}
+            if container is self._agent:
+                info["containers"] = {
+                    each.id: each.endpoint for each in self.containers if each.status == "running"
+                }
+            return json.dumps(info, indent=2)
+        if verb not in COMMANDS[container.release.agent]:
+            raise CommandError(f"no such command {verb}", 2)
+        if "--help" not in flags:
+            self._act(container, verb, flags)
+        return ""
+
+    def _act(self, container: Container, verb: str, flags: tuple[str, ...]) -> None:
+        if container is self._agent:
+            (container,) = (each for each in self.containers if f"--service={each.endpoint}" in flags)
+        self.events.append(f"{verb} {container.name}")
+        if verb in ("admit", "ready"):
+            self.checks.append(" ".join([verb, *flags]))
+            if container.release.check_code:
+                raise CommandError("not ready", container.release.check_code)
+        container.is_drained = verb == "drain"
+
+
+def _labels(project: str, service: str) -> dict[str, str]:
+    return {f"{LABEL}.project": project, f"{LABEL}.service": service, f"{LABEL}.oneoff": "False"}
+
+
+def _render(template: str, container: Container) -> str:
+    """Fill in a template of ``docker inspect``. The container has neither ports nor volumes."""
+    crashes = int(container.status == "restarting")
+    values = {
+        ".Name": f"/{container.name}",
+        ".Image": container.release.image,
+        ".State.Status": container.status,
+        ".State.ExitCode": 3 * crashes,
+        ".RestartCount": crashes,
+        "json .State.Health": "{}",
+        "json .Config.Healthcheck": f'{{"Test":["{container.release.health_test}"],"Interval":5000000000}}',
+    }
+    template = re.sub(r"\{\{(range|if) .*\{\{end}}", "", template)
+    template = re.sub(
+        r'\{\{index .Config.Labels "(.*?)"}}', lambda key: container.labels.get(key[1], ""), template
+    )
+    return re.sub(r"\{\{(.*?)}}", lambda key: str(values[key[1]]), template)

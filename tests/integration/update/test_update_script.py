@@ -1,0 +1,280 @@
+"""The decisions of deploy/compose/update, against a model of Docker."""
+
+import os
+import shutil
+import signal
+
+import pytest
+
+from tests.integration.update.fake_docker import UPDATE, FakeDocker, Release
+
+pytestmark = pytest.mark.needs("bash")
+
+PRODUCTION = "compose.yaml:prod.yaml"
+
+
+@pytest.fixture
+def docker(tmp_path) -> FakeDocker:
+    return FakeDocker(tmp_path / "my shop")
+
+
+def assert_serving(docker: FakeDocker, *images: str) -> None:
+    """Assert that the service has exactly these containers, and that they serve even after a restart."""
+    assert [each.release.image for each in docker.containers] == list(images)
+    for container in docker.containers:
+        assert container.status == "running"
+        assert "." not in container.name
+        assert not container.is_drained
+        assert not docker.would_start_drained(container)
+
+
+def succeed(docker: FakeDocker, flags: str = "", variables: str = "") -> str:
+    code, output = docker.update(flags, variables)
+    assert code == 0, output
+    return output
+
+
+def follow_advice(docker: FakeDocker, output: str) -> None:
+    code, output = docker.sh(output.partition("run: ")[2])
+    assert code == 0, output
+    assert "warning" not in output
+
+
+def test_each_check_names_the_old_container_the_accepted_ones_and_the_last_step(docker):
+    docker.up("running", "running")
+    assert succeed(docker, "--renew-anon-volumes --soak 1s").splitlines() == [
+        "update: checking the new container shop-web-3",
+        "update: draining and removing the old container shop-web-2",
+        "update: checking the new container shop-web-4",
+        "update: draining and removing the old container shop-web-1",
+        "update: replaced 2 of 2 containers of web",
+    ]
+    assert docker.checks == [
+        "admit --wait 60s --replaces=shop-web-2 --soak 1s",
+        "admit --wait 60s --accepted=shop-web-3 --replaces=shop-web-1 --last --soak 1s",
+    ]
+    assert_serving(docker, "new", "new")
+
+
+def test_labelled_container_is_held_even_in_swarm_mode_and_the_old_one_is_drained_before_it_stops(docker):
+    docker.has_labels = docker.is_swarm = True
+    docker.up("running")
+    assert "warning" not in succeed(docker)
+    assert [event for event in docker.events if not event.startswith("rename")] == [
+        "create shop-web-2",
+        *(f"{verb} shop-web-2.pending" for verb in ("start", "admit")),
+        *(f"{verb} shop-web-1.superseded" for verb in ("drain", "stop", "undrain", "rm")),
+    ]
+
+
+def test_swarm_mode_warns_and_leaves_no_name_that_drains_a_container(docker):
+    docker.is_swarm = True
+    docker.up("running")
+    assert "Swarm mode, so clients reach a new container before its check" in succeed(docker)
+    assert_serving(docker, "new")
+
+
+@pytest.mark.parametrize("states", ["restarting", "exited", "created", "paused", "exited running"])
+def test_old_containers_are_replaced_in_any_state_and_never_started(docker, states):
+    docker.up(*states.split())
+    succeed(docker)
+    assert_serving(docker, *("new" for _ in states.split()))
+    assert "start shop-web-1" not in docker.events
+    assert next(event for event in docker.events if event.startswith("rm")) == "rm shop-web-1.superseded"
+
+
+def test_hook_runs_next_to_a_stopped_container(docker):
+    docker.write("compose.yaml", "post_start:")
+    docker.up("exited")
+    succeed(docker)
+    assert [event for event in docker.events if "hook" in event] == ["hook shop-web-2.unchecked"]
+    assert_serving(docker, "new")
+
+
+@pytest.mark.parametrize(
+    ("release", "exit_code", "reason"),
+    [
+        (Release("bad", check_code=1), 1, "not ready"),
+        (Release("bad", check_code=2), 2, "not ready"),
+        (Release("bad", check_code=137), 1, "the new container or its agent may have restarted"),
+        (Release("bad", crashes=True), 1, "has exited (status restarting, exit code 3, restarts 1)"),
+        (Release("bad", agent=""), 1, "has neither"),
+    ],
+    ids=["check", "flag", "restart", "crash", "no-agent"],
+)
+def test_rejected_release_is_removed_with_a_reason_and_changes_nothing(docker, release, exit_code, reason):
+    docker.up("running", "exited")
+    docker.release = release
+    code, output = docker.update()
+    assert code == exit_code
+    assert reason in output
+    assert "the application's log" in output
+    assert {each.name: each.status for each in docker.containers} == {
+        "shop-web-1": "running",
+        "shop-web-2": "exited",
+    }
+
+
+@pytest.mark.parametrize(
+    ("has_labels", "steps"), [(False, "drain stop rm"), (True, "drain drain stop undrain rm")]
+)
+def test_rejected_container_gets_a_short_drain_first(docker, has_labels, steps):
+    docker.has_labels = has_labels
+    docker.up("running")
+    docker.release = Release("bad", check_code=1)
+    docker.update()
+    assert " ".join(event.split()[0] for event in docker.events) == f"create rename start admit {steps}"
+
+
+@pytest.mark.parametrize(("version", "check"), [("0.2", "undrain"), ("0.6", "ready --wait 60s")])
+def test_older_agent_is_checked_with_the_command_that_it_has(docker, version, check):
+    docker.up("running")
+    docker.release = Release("new", agent=version)
+    succeed(docker)
+    assert docker.checks == [check]
+
+
+@pytest.mark.parametrize(
+    ("state", "event", "survivor"),
+    [
+        ("running", "create shop-web-2", "old"),
+        ("running", "start shop-web-2.unchecked", "old"),
+        ("running", "rename shop-web-1.superseded", "new"),
+        ("running", "stop shop-web-1.superseded", "new"),
+        ("restarting", "start shop-web-2.unchecked", "new"),
+    ],
+)
+def test_next_update_cleans_up_after_a_kill(docker, state, event, survivor):
+    docker.up(state)
+    docker.kill_after = event
+    assert docker.update()[0] == -signal.SIGKILL
+    docker.write("compose.yaml", "network_mode: host")  # so that the update ends after its clean-up
+    assert docker.update()[0] == 2
+    assert_serving(docker, survivor)
+
+
+def test_signal_after_the_check_finishes_that_replacement(docker):
+    docker.up("running", "running")
+    docker.kill_after, docker.kill_signal = "rename shop-web-2.superseded", signal.SIGTERM
+    assert "stopped after replacing 1 of 2" in docker.update()[1]
+    assert_serving(docker, "old", "new")
+
+
+def test_closed_output_leaves_no_unchecked_container(docker):
+    docker.up("running")
+    reader, writer = os.pipe()
+    os.close(reader)
+    code, _ = docker.sh(f"exec '{UPDATE}' web", writer)
+    os.close(writer)
+    assert code == 141
+    assert_serving(docker, "old")
+
+
+def healthy_after_80s(age: float) -> str:
+    return "starting" if age < 10 else "unhealthy" if age < 80 else "healthy"
+
+
+@pytest.mark.parametrize(
+    ("old_health", "test", "flags", "image", "message"),
+    [
+        ("healthy", "curl", "--wait=10s", "old", "has not passed its Docker health check in 15 s"),
+        ("none", "curl", "--wait 0", "old", "has not passed its Docker health check in 5 s"),
+        ("healthy", "curl", "--wait 1m30s", "new", "waiting up to 95 s"),
+        ("healthy", "curl", "--wait 0s --check /", "new", "replaced 1 of 1"),
+        ("healthy", "gossip ready", "--wait 0s", "new", "replaced 1 of 1"),
+        ("unhealthy", "curl", "", "new", "but the old containers are not healthy either"),
+    ],
+)
+def test_docker_health_check_decides_before_the_admission(docker, old_health, test, flags, image, message):
+    docker.release = Release("old", health=lambda _: old_health)
+    docker.up("running")
+    docker.release = Release("new", health=healthy_after_80s, health_test=test)
+    assert message in docker.update(flags)[1]
+    assert bool(docker.checks) == (image == "new")
+    assert_serving(docker, image)
+
+
+@pytest.mark.parametrize(
+    ("started_with", "variables", "exit_code"),
+    [
+        ({"files": PRODUCTION}, "", 2),
+        ({"files": "prod/compose.yaml"}, "", 2),
+        ({"env_files": "bob's prod.env"}, "COMPOSE_FILE=compose.yaml", 2),
+        ({"files": PRODUCTION, "project": "live"}, "", 1),
+    ],
+    ids=["file", "same-name", "env-file", "project"],
+)
+def test_forgotten_flag_of_compose_is_refused_with_a_command_that_works(
+    docker, started_with, variables, exit_code
+):
+    docker.has_plugin = False
+    for name in ("prod.yaml", "prod/compose.yaml", "bob's prod.env"):
+        docker.write(name, "user: production")
+    docker.up("running", **started_with)
+    code, output = docker.update("--check '/?a&b'", variables)
+    assert (code, docker.events) == (exit_code, [])
+    assert "up -d" not in output
+    follow_advice(docker, output)
+    assert docker.checks[0].endswith("--check /?a&b")
+    assert "production" in docker.containers[0].settings
+
+
+def test_forgotten_file_is_noticed_for_a_service_with_a_profile(docker):
+    docker.write("compose.yaml", "profiles:")
+    docker.write("prod.yaml", "user: production")
+    docker.up("running", files=PRODUCTION)
+    assert "would lose the settings in prod.yaml" in docker.update()[1]
+
+
+@pytest.mark.parametrize("copy", [os.rename, os.symlink, shutil.copytree])
+def test_checkout_may_move_and_get_an_override_file(docker, tmp_path, copy):
+    docker.up("running")
+    copy(docker.directory, tmp_path / "current")
+    docker.directory = tmp_path / "current"
+    docker.write("compose.override.yaml", "user: added")
+    assert "started with other files" in succeed(docker)
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ("COMPOSE_FILE=compose.yaml", "so its settings change"),
+        ("rm prod.yaml;", "prod.yaml, which no longer exists"),
+        (": >prod.yaml;", "replaced 1 of 1"),
+    ],
+)
+def test_file_may_be_omitted_on_purpose_or_if_it_has_no_effect(docker, change, message):
+    docker.write("prod.yaml", "user: production")
+    docker.up("running", files=PRODUCTION)
+    assert message in succeed(docker, variables=change)
+
+
+def test_service_that_runs_nowhere_is_to_be_started(docker):
+    assert docker.update() == (1, "update: web has no containers: start it with 'docker compose up -d'\n")
+
+
+def test_unchanged_release_is_reported_unless_a_setting_has_changed(docker):
+    docker.up("running")
+    docker.release = Release("old")
+    assert "nothing has changed" in succeed(docker).splitlines()[-1]
+    docker.write("compose.yaml", "user: other")
+    assert "nothing has changed" not in succeed(docker)
+
+
+def test_skipped_migrations_and_hooks_are_named(docker):
+    docker.write(
+        "compose.yaml",
+        "depends_on:",
+        *("  db:", "    condition: service_healthy"),
+        *("  migrate:", "    condition: service_completed_successfully"),
+        "pre_start:",
+        *("  - command:", "      - chown", "      - /data", "    image: tools"),
+        *("  - command:", "      - seed"),
+    )
+    docker.up("running")
+    warnings = [line.split(": ")[2] for line in succeed(docker).splitlines() if "warning" in line]
+    assert warnings == [
+        "update does not run the one-off service migrate (docker compose run --rm migrate)",
+        "update does not run pre_start hook 1 (chown /data)",
+        "update does not run pre_start hook 2 (seed)",
+    ]
