@@ -34,7 +34,7 @@ SERF_COMMANDS = frozenset(
         "tags",
     )
 )
-"""Commands that Serf has too. On hosts, their connection errors start as Serf's do, which scripts match."""
+"""Commands that Serf has too. Their connection errors start as Serf's do, because scripts match that text."""
 
 
 def agent_options(command: Callable[P, R]) -> Callable[P, R]:
@@ -87,7 +87,7 @@ def connected(rpc_addr: str, rpc_auth: str, *, doing: str, unsupported: str = ""
         from gossip.agent.config.image_defaults import IS_IN_IMAGE
         from gossip.agent.supervised.waiting import waiting_reason  # rarely needed
 
-        prefix, advice = ("Error connecting to the agent", IMAGE_ADVICE) if IS_IN_IMAGE else (prefix, ADVICE)
+        advice = IMAGE_ADVICE if IS_IN_IMAGE else ADVICE
         reason = waiting_reason(rpc_addr) or f"{one_line(str(error))}. {advice}"
         raise CommandFailedError(f"{prefix}: {reason}") from None
     except GossipError as error:

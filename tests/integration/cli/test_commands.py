@@ -326,11 +326,13 @@ def test_unreachable_agent_is_reported_with_its_address_and_advice(words, capsys
     )
 
 
-def test_unreachable_agent_in_a_container_is_reported_without_serf_or_systemd(monkeypatch, capsys):
+def test_unreachable_agent_in_a_container_is_reported_with_serfs_prefix_and_without_systemd(
+    monkeypatch, capsys
+):
     monkeypatch.setattr("gossip.agent.config.image_defaults.IS_IN_IMAGE", True)
     assert run(["members", "-rpc-addr=127.2.1.1:1"]) == 1
     assert capsys.readouterr().err == (
-        "Error connecting to the agent: cannot reach an agent at 127.2.1.1:1: connection refused. "
+        "Error connecting to Serf agent: cannot reach an agent at 127.2.1.1:1: connection refused. "
         "The container may still be starting. Try again, or read its log.\n"
     )
 
