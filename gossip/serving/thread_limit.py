@@ -1,13 +1,15 @@
 """Keeps a Trio program running while it cannot start threads, because the process limit is used up.
 
 Trio raises RuntimeError then, from any `to_thread` call and from guest mode's own wait for I/O. It has no
-public hook for that, so this module wraps its thread cache. If Trio drops that name, nothing is wrapped.
+public hook for that, so this module wraps its thread cache. If a later Trio has no such cache, or calls it
+with other arguments, nothing is wrapped.
 """
 
 import sys
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from inspect import signature
 from typing import Any, Self
 
 from outcome import Outcome, capture
@@ -30,23 +32,25 @@ class ThreadJobs:
         self._cache: Any = self._globals.get("THREAD_CACHE")
 
     def __enter__(self) -> Self:
-        self._globals["THREAD_CACHE"] = self
+        if _is_known(self._cache):
+            self._globals["THREAD_CACHE"] = self
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._globals["THREAD_CACHE"] = self._cache
+        if self._globals.get("THREAD_CACHE") is self:
+            self._globals["THREAD_CACHE"] = self._cache
 
     def __getattr__(self, name: str) -> object:
         """Forward Trio's other uses of its cache."""
         return getattr(self._cache, name)
 
-    def start_thread_soon(self, work: Work, deliver: Deliver, name: str | None = None) -> None:
+    def start_thread_soon(self, fn: Work, deliver: Deliver, name: str | None = None) -> None:
         """Take a job from `trio.lowlevel.start_thread_soon`."""
-        self.waiting.append((work, deliver, name))
+        self.waiting.append((fn, deliver, name))
         self.start_waiting()
         if self.waiting and not self._queues:
             self.waiting.pop()
-            deliver(capture(work))
+            deliver(capture(fn))
 
     def start_waiting(self) -> None:
         """Start as many of the waiting jobs as there are threads for."""
@@ -54,3 +58,8 @@ class ThreadJobs:
             while self.waiting:
                 self._cache.start_thread_soon(*self.waiting[0])
                 self.waiting.popleft()
+
+
+def _is_known(cache: object) -> bool:
+    start = getattr(cache, "start_thread_soon", None)
+    return callable(start) and list(signature(start).parameters) == ["fn", "deliver", "name"]

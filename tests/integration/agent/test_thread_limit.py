@@ -43,3 +43,28 @@ def test_used_up_process_limit_causes_no_crash(program, tmp_path):
     with output.open("w") as file:
         subprocess.run(command, stdout=file, stderr=file, timeout=TIMEOUT, check=False)
     assert output.read_text() == "done\n"
+
+
+LATER_TRIOS = {
+    "no module": "del sys.modules[module.__name__]",
+    "no cache": "module.start = vars(module).pop('THREAD_CACHE').start_thread_soon",
+    "another argument": """
+class Cache:
+    def start_thread_soon(self, *job, context, start=module.start): start(*job)
+module.THREAD_CACHE = Cache()
+module.start = lambda *job: module.THREAD_CACHE.start_thread_soon(*job, context=None)
+""",
+}
+LATER_PROGRAM = """
+module = trio._core._thread_cache
+module.start = module.THREAD_CACHE.start_thread_soon
+module.start_thread_soon.__code__ = (lambda fn, deliver, name=None: start(fn, deliver, name)).__code__
+{change}
+HostLoop().run(lambda: trio.to_thread.run_sync(print, "done"))
+"""
+
+
+@pytest.mark.parametrize("change", LATER_TRIOS)
+def test_agents_loop_runs_if_trio_changes_its_private_thread_cache(change):
+    command = [sys.executable, "-c", PRELUDE + LATER_PROGRAM.format(change=LATER_TRIOS[change])]
+    assert subprocess.check_output(command, text=True, timeout=TIMEOUT) == "done\n"
