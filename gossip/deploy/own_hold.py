@@ -1,6 +1,11 @@
-"""Keeps the hold of one command in the tags of its agent, also when that agent restarts."""
+"""Keeps the hold of one command in the tags of its agent, also when that agent restarts.
 
-from collections.abc import Iterable, Mapping
+A hold is a tag, and it also renames the tags of the services that it drains (`gossip.drain.holds`). Several
+commands share the agent's tags. So each change reads the current tags, computes the wanted tags, and sends
+only the difference. If the agent does not respond, the change starts again from the read.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -44,7 +49,8 @@ class OwnHold:
             try:
                 view = await self._host.view()
                 if view.connection != self._connection and self.hold is not None:
-                    await self._change(view.me.tags, self._tags_with(view.me.tags, self.hold, ()))
+                    await self._change(view.me.tags, self._tags_with(view.me.tags, self.hold))
+                    # With the first read's connection, the next call notices a further restart.
                     view = (await self._host.view())._replace(connection=view.connection)
             except AgentLostError:
                 if self._host.now() >= deadline:
@@ -84,23 +90,22 @@ class OwnHold:
         Raises:
             AgentLostError: the agent does not accept the change for `RECONNECT_TIME`.
         """
-        released, changed = tuple(targets), tuple(installed)
-        narrowed = [(each, each.without(released)) for each in replacing]
+        replacing, targets, installed = tuple(replacing), tuple(targets), tuple(installed)
         deadline = self._host.now() + RECONNECT_TIME
         while True:
             tags = (await self.view()).me.tags
-            wanted = self._tags_with(tags, hold, narrowed)
-            for failed in (each for each, _ in narrowed if each.phase is Phase.FAILED):
-                wanted = with_release(wanted, filter(failed.includes, released), failed.release)
+            wanted = self._tags_with(tags, hold, replacing, targets)
+            wanted = _with_failed_releases(wanted, replacing, targets)
             if self.hold is not None:
-                wanted = with_release(wanted, changed, self.hold.release)
-            for tag in (target.tag for target in released if not target.endpoint):
-                if out_name(tag) in wanted:  # an earlier version may have drained it, without a hold
-                    wanted.setdefault(tag, wanted.pop(out_name(tag)))
-            # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
-            self.hold = self.hold or hold
+                wanted = with_release(wanted, installed, self.hold.release)
+            wanted = _with_usual_names(wanted, targets)
+            if self.has_tag:
+                wanted = with_holds(wanted, holds_in(wanted))  # renames the services that are still held
+            if self.hold is None:
+                # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
+                self.hold = hold
             try:
-                await self._change(tags, with_holds(wanted, holds_in(wanted)) if self.has_tag else wanted)
+                await self._change(tags, wanted)
             except AgentLostError:
                 if self._host.now() >= deadline:
                     raise
@@ -110,10 +115,17 @@ class OwnHold:
                 return
 
     def _tags_with(
-        self, tags: Mapping[str, str], hold: Hold | None, narrowed: Iterable[tuple[Hold, Hold | None]]
+        self,
+        tags: Mapping[str, str],
+        hold: Hold | None,
+        replacing: Iterable[Hold] = (),
+        targets: Sequence[Target] = (),
     ) -> dict[str, str]:
+        """Return `tags` with `hold` as this command's hold, and without `targets` in `replacing`."""
         holds: dict[str, Hold | None] = {each.id: each for each in holds_in(tags)}
-        holds |= {before.id: after for before, after in narrowed if before.id in holds}
+        for other in replacing:
+            if other.id in holds:
+                holds[other.id] = other.without(targets)  # None if it has no target left
         if self.hold is not None:
             holds.pop(self.hold.id, None)
             tags = {self.hold.tag: self.hold.value, **tags}  # so that its services get their names back
@@ -139,6 +151,27 @@ def has_room(tags: Mapping[str, str], hold: Hold) -> bool:
     longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
     needed = _without_reasons(with_holds(tags, [*holds_in(tags), longest]))
     return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
+
+
+def _with_failed_releases(
+    tags: dict[str, str], holds: Iterable[Hold], targets: Sequence[Target]
+) -> dict[str, str]:
+    """Return `tags` with the releases that the failed deploys among `holds` have left on `targets`."""
+    for hold in holds:
+        if hold.phase is Phase.FAILED:
+            tags = with_release(tags, filter(hold.includes, targets), hold.release)
+    return tags
+
+
+def _with_usual_names(tags: Mapping[str, str], targets: Iterable[Target]) -> dict[str, str]:
+    """Undo the renaming of the tags of `targets`. Earlier versions drained that way, without a hold."""
+    result = dict(tags)
+    for target in targets:
+        drained_name = out_name(target.tag)
+        if not target.endpoint and drained_name in result:
+            value = result.pop(drained_name)
+            result.setdefault(target.tag, value)
+    return result
 
 
 def _without_reasons(tags: Mapping[str, str]) -> dict[str, str]:
