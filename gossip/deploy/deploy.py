@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.balancers import Poll
 from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, DeployHost, Interrupted
-from gossip.deploy.joined import require_joined
+from gossip.deploy.joined import blocking_join_problem
 from gossip.deploy.outcome import FAILURES, NOT_RUN, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.deploy.steps import PROBE_INTERVAL, HealthCheckError, Steps, reasons
 from gossip.drain.hold_query import MAX_KNOWN_FAILURES, Question, Verdict
@@ -102,7 +102,9 @@ class _Deploy:
         queue = Queue(steps, hold, view)
         steps.require_wanted = queue.require_wanted
         self._host.log(f"start: deploying {_subject(hold, steps.targets)} on {view.me.name}")
-        await require_joined(steps)
+        if problem := await blocking_join_problem(steps):
+            advice = "Run 'gossip doctor', or deploy without a confirmed drain with 'gossip deploy --force'"
+            raise RolloutError(Result.NOT_STARTED, f"cannot drain: {problem}. {advice}")
         await steps.warn_without_balancers()
         timeout = steps.options.drain_timeout
         while True:

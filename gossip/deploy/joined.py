@@ -1,17 +1,29 @@
-"""Stops a deploy or drain on a host whose agent cannot join its cluster.
+"""Detects that a drain cannot be confirmed, because the host's agent cannot join its cluster.
 
 Such an agent knows no load balancer, but HAProxy may still have the host's servers from its previous run.
 """
 
-from gossip.deploy.outcome import Result, RolloutError
+from gossip.deploy.host import MemberView
 from gossip.deploy.steps import Steps
+from gossip.drain.targets import endpoints
 
 
-async def require_joined(steps: Steps) -> None:
-    """Raise `RolloutError` if the agent knows no load balancer because it cannot join its seeds."""
+async def blocking_join_problem(steps: Steps) -> str:
+    """Return why the agent cannot join, or "" if the command may succeed anyway."""
     if steps.balancers.versions or steps.options.force:
-        return
+        return ""
     view = await steps.own.view()
-    if view.join_problem:
-        advice = "Run 'gossip doctor', or deploy without a drain with 'gossip deploy --force'"
-        raise RolloutError(Result.NOT_STARTED, f"cannot drain: {view.join_problem}. {advice}")
+    if view.join_problem and await _may_have_requests(steps, view.me):
+        return view.join_problem
+    return ""
+
+
+async def _may_have_requests(steps: Steps, me: MemberView) -> bool:
+    for target in steps.targets:
+        found = endpoints(me.tags, me.host, [target])
+        if not found:  # only the load balancers know the port
+            return True
+        for endpoint in found:
+            if not (await steps.host.probe(endpoint, "", {})).problem:
+                return True
+    return False

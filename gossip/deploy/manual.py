@@ -10,7 +10,7 @@ A service stays out of rotation as long as any hold covers it. A deploy has its 
 from contextlib import suppress
 
 from gossip.deploy.host import AgentLostError, DeployHost, Interrupted
-from gossip.deploy.joined import require_joined
+from gossip.deploy.joined import blocking_join_problem
 from gossip.deploy.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
 from gossip.deploy.steps import Steps, reasons
 from gossip.drain.hold_query import Verdict
@@ -32,6 +32,9 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
     steps = await Steps.begin(host, options)
     await steps.choose()
     try:
+        if await blocking_join_problem(steps):
+            await steps.wait_for_join()
+        join_problem = await blocking_join_problem(steps)
         hold = await _take_out(steps)
     except FAILURES as failure:
         drained: list[Target] = []
@@ -40,6 +43,13 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
             drained = list(await steps.held_by_others(steps.targets))
         error = as_error(failure, Result.NOT_STARTED)
         return steps.outcome(error, f"{error}. Nothing was changed.", changed=False, drained=drained)
+    if join_problem and not steps.confirmed_by:
+        message = (
+            f"the drain is not confirmed: {join_problem}. It applies once the agent has joined, until "
+            f"'{hold.end_command}'. Run 'gossip doctor', or accept this with 'gossip drain --force'."
+        )
+        error = RolloutError(Result.NOT_STARTED, message)
+        return steps.outcome(error, message, changed=False, drained=steps.targets)
     state = "drained except where it is a backend's only server" if hold.keeps_serving else "drained"
     message = f"{hold.services} {state}, until '{hold.end_command}'"
     return steps.outcome(None, message, changed=False, drained=steps.targets)
@@ -47,9 +57,6 @@ async def drain(host: DeployHost, options: Options) -> DeployOutcome:
 
 async def _take_out(steps: Steps) -> Hold:
     host = steps.host
-    if (await steps.own.view()).join_problem:
-        await steps.wait_for_join()
-    await require_joined(steps)
     await steps.warn_without_balancers()
     hold = await steps.new_hold(Kind.DRAIN, Phase.DRAINING)
     deadline = host.now() + steps.options.drain_timeout

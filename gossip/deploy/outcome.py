@@ -28,7 +28,7 @@ class Options(Struct, frozen=True, kw_only=True):
     ] = ()  # paths or URLs that must respond with 2xx or 3xx before a service gets traffic
     soak: float = 0.0
     require_all_balancers: bool = False
-    force: bool = False  # a deploy ignores that its release is stopped; an undrain also ends running deploys
+    force: bool = False  # ignores a stopped release and a failed join; an undrain also ends running deploys
     keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
     no_wait: bool = False  # whether ``gossip undrain`` skips its checks
     replacement: Replacement | None = None  # only for ``gossip admit``

@@ -155,9 +155,12 @@ def cancel(*, service: str, **flags: Any) -> int:  # noqa: ANN401
 
 @documented(
     "gossip drain --service shop",
-    exit_codes={124: "A load balancer did not confirm the drain. The services stay in rotation."},
+    exit_codes={
+        124: "A load balancer did not confirm the drain. It is undone, unless the agent cannot join."
+    },
 )
 @click.command(cls=SerfCommand)
+@click.option("--force", is_flag=True, help="Succeed even if the agent cannot join.")
 @drain_timeout
 @common_options
 def drain(**flags: Any) -> int:  # noqa: ANN401

@@ -4,7 +4,7 @@ import pytest
 
 from gossip.deploy.deploy import deploy
 from gossip.deploy.manual import drain
-from gossip.deploy.outcome import Result
+from gossip.deploy.outcome import NOT_CONFIRMED, Result
 from tests.unit.deploy.virtual_host import VirtualHost
 
 
@@ -15,14 +15,36 @@ def host():
     return host
 
 
-@pytest.mark.parametrize("command", [deploy, drain])
-def test_command_does_not_start_and_names_the_join_error(host, command):
-    outcome = host.run(command)
+def test_deploy_does_not_start_and_names_the_join_error(host):
+    outcome = host.run(deploy)
     assert (outcome.result, outcome.changed, outcome.drained) == (Result.NOT_STARTED, False, ())
     assert "connection refused" in outcome.message
 
 
-def test_forced_deploy_runs_with_a_warning(host):
-    outcome = host.run(force=True)
+@pytest.mark.parametrize(
+    "tags",
+    [{"svc.web": "80"}, {"svc.web": "80 81"}, {"svc.web": "80", "svc.api": "81"}, {"role": "web"}],
+    ids=["listening", "one instance", "one service", "unknown port"],
+)
+def test_drain_keeps_its_hold_and_says_that_it_is_not_confirmed(host, tags):
+    host.tags, host.broken = tags, {81}
+    outcome = host.run(drain)
+    assert outcome.exit_code == NOT_CONFIRMED
+    assert outcome.drained == outcome.services
+    assert "not confirmed: connection refused" in outcome.message
+    (hold,) = host.holds
+    assert hold.is_out
+
+
+@pytest.mark.parametrize("command", [deploy, drain])
+def test_command_succeeds_if_nothing_listens(host, command):
+    host.broken = {80}
+    host.on_command = host.broken.clear
+    assert host.run(command).result is Result.OK
+
+
+@pytest.mark.parametrize("command", [deploy, drain])
+def test_forced_command_succeeds_with_a_warning(host, command):
+    outcome = host.run(command, force=True)
     assert outcome.result is Result.OK
     assert "knows no load balancer" in outcome.warnings[0]
