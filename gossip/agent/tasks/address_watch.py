@@ -1,11 +1,11 @@
 """Detects that this machine has lost the address that the agent advertises.
 
 This happens when a container is reconnected to a network, or when a DHCP lease expires. An agent that listens
-on all addresses then advertises the new address, until the old address returns.
+on all addresses then advertises the new address, which `WatchedAddress` chooses.
 
 The agent stops, so that a supervisor can restart it, in two cases. The first is that its sockets are bound to
-the lost address. The second is that the machine has had no address for a while, as when a sidecar is left in
-an empty network namespace after its main container restarts.
+the lost address. The second is that the machine has had no usable address for a while, as when a sidecar is
+left in an empty network namespace after its main container restarts.
 """
 
 import logging
@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Self
 
 import trio
 
-from gossip.agent.node.advertise import listens_on
-from gossip.agent.node.interfaces import UNSPECIFIED, default_interface, interface_addresses
+from gossip.agent.node.advertise import is_routable, listens_on
+from gossip.agent.node.interfaces import UNSPECIFIED, default_interface, interface_addresses, source_towards
+from gossip.serf.seeds import SeedKind
 from gossip.system.addresses import WATCH_INTERVAL, Row, WatchedAddress, is_ipv6
 from gossip.wire.address import Address
 
@@ -30,6 +31,8 @@ _RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 log = logging.getLogger("gossip.agent")
 
 EXIT_MOVED = 3
+MAX_ROUTE_LOOKUPS = 32
+"""For how many seeds and members one check looks up the route."""
 
 AddressReader = Callable[[], Iterable[Row]]
 
@@ -64,6 +67,7 @@ async def watch_address(
     if not (watched.is_in(present) or may_move):
         return
     while not watched.is_lost:
+        checked_at = agent.driver.now()
         await trio.sleep(WATCH_INTERVAL)
         try:
             earlier, present = present, list(addresses())
@@ -72,17 +76,40 @@ async def watch_address(
         previous = own_address.current
         if previous.host != watched.host:  # a join has chosen another address
             watched = WatchedAddress(previous.host, earlier, may_move=may_move)
-        watched.check(present, default_interface(ipv6=is_ipv6(previous.host)))
+        if watched.is_tentative and _was_reached(agent, checked_at, present):
+            watched.confirm(present)
+        ipv6 = is_ipv6(previous.host)
+        routed = () if watched.is_settled else _sources_towards_peers(agent, ipv6=ipv6)
+        watched.check(present, default_interface(ipv6=ipv6), routed)
         if watched.host != previous.host:
             fields = {"addr": Address(watched.host, previous.port), "previous": previous}
             log.warning("address changed: announcing the new one", extra=fields)
             own_address.move(watched.host)
-        elif not watched.missed:
+        elif watched.is_settled:
             await wait_for_change()
     log.error(
         "address lost: stopping so that a supervisor can restart the agent", extra={"addr": watched.host}
     )
-    agent.abort(f"no network interface has its address {watched.host} any more", EXIT_MOVED)
+    if watched.missed:
+        agent.abort(f"no network interface has its address {watched.host} any more", EXIT_MOVED)
+    else:
+        agent.abort(f"it has lost its address, and no peer reaches it at {watched.host}", EXIT_MOVED)
+
+
+def _was_reached(agent: "Agent", since: float, present: Iterable[Row]) -> bool:
+    """Return whether a valid datagram from another machine has arrived after the time `since`."""
+    symptoms, local = agent.driver.symptoms, {host for _, host in present}
+    arrivals = (*symptoms.datagrams.items(), *symptoms.unknown_sources.values())
+    return any(at > since and source.host not in local for source, at in arrivals)
+
+
+def _sources_towards_peers(agent: "Agent", *, ipv6: bool) -> set[str]:
+    """Return the local addresses of one family at which the routes to seeds and other members start."""
+    node = agent.driver.node
+    peers = [to for seed in node.seeds.of_kind(*SeedKind) for to in node.seeds.addresses(seed)]
+    peers += [member.address for member in node.members() if member.name != node.name]
+    usable = [to for to in peers if is_routable(to.host) and is_ipv6(to.host) == ipv6]
+    return set(map(source_towards, usable[:MAX_ROUTE_LOOKUPS]))
 
 
 class AddressEvents:

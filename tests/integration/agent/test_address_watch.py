@@ -11,6 +11,7 @@ import trio.testing
 
 from gossip.agent.node.egress_filter import EgressFilter
 from gossip.agent.node.own_address import OwnAddress
+from gossip.agent.node.symptoms import Symptoms
 from gossip.agent.tasks.address_watch import EXIT_MOVED, watch_address
 from gossip.serf.config import SerfConfig
 from gossip.serf.node import LocalMember, SerfNode
@@ -36,6 +37,9 @@ class StoppableAgent:
         self.driver = SimpleNamespace(
             own_address=OwnAddress(self.node, self.apply, self.destinations, is_guessed=True),
             transport=SimpleNamespace(address=Address(bound, 7946)),
+            node=self.node,
+            symptoms=Symptoms(0.0),
+            now=trio.current_time,
         )
         self.config = SimpleNamespace(advertise=advertise)
         self.exit_code = None
@@ -129,7 +133,7 @@ EVERYWHERE = "0.0.0.0"
         ([HERE, *[GONE + BRIDGE] * 9, HERE + BRIDGE], []),
         ([HERE, HERE + NEW_INTERFACE, *[NEW_INTERFACE] * 9, HERE + NEW_INTERFACE], []),
         ([HERE, *[NEW_INTERFACE] * 3, *[HERE + NEW_INTERFACE] * 3], ["10.7.0.1", "10.0.0.1"]),
-        ([HERE + ELSEWHERE, *[ELSEWHERE] * 3, ELSEWHERE + HERE], ["10.0.0.9", "10.0.0.1"]),
+        ([HERE + ELSEWHERE, *[ELSEWHERE] * 3, ELSEWHERE + HERE], ["10.0.0.9"]),
     ],
 )
 async def test_agent_bound_to_all_addresses_advertises_its_new_address(answers, moves, autojump_clock):
@@ -190,5 +194,25 @@ def test_only_the_latest_lost_addresses_are_remembered(moves, returns):
     for number in range(moves):
         for _ in range(3):
             watched.check([("eth0", f"10.0.1.{number}")])
-    watched.check([*HERE, ("eth0", watched.host)])
+    watched.check(HERE)
     assert (watched.host == "10.0.0.1") is returns
+
+
+@pytest.mark.parametrize("is_reached", [True, False])
+def test_agent_stops_unless_a_peer_reaches_it_on_its_other_network(is_reached):
+    watched = WatchedAddress("10.0.0.1", HERE + NEW_INTERFACE, may_move=True)
+    for _ in range(2 * MAX_CHECKS_WITHOUT_ADDRESS):
+        assert not watched.is_lost
+        watched.check(NEW_INTERFACE, routed=["10.7.0.1"])
+        if is_reached:
+            watched.confirm(NEW_INTERFACE)
+    assert watched.is_lost is not is_reached
+
+
+def test_peer_that_may_have_used_the_returned_address_does_not_prevent_the_return():
+    watched = WatchedAddress("10.0.0.1", HERE, may_move=True)
+    for _ in range(3):
+        watched.check(NEW_INTERFACE)
+    watched.confirm(HERE + NEW_INTERFACE)
+    watched.check(HERE + NEW_INTERFACE)
+    assert watched.host == "10.0.0.1"
