@@ -463,7 +463,7 @@ def _describe(report: Report | None) -> str:
     if report is None:
         return "no response"
     if report.verdict is Verdict.BUSY:
-        return f"{_requests(report)} in flight"
+        return report.reason or f"{_requests(report)} in flight"
     return report.reason or _DEFAULT_REASONS.get(report.verdict, report.verdict.value)
 
 

@@ -138,6 +138,13 @@ def test_long_requests_and_an_only_server_are_warnings(host, report, warning):
     assert (host.time > 60) is (report.verdict is Verdict.BUSY)
 
 
+@pytest.mark.parametrize(("reason", "shown"), [("", "2 requests in flight"), ("pages load", "pages load")])
+def test_drain_shows_why_a_server_is_busy(host, reason, shown):
+    host.reports[DRAIN] = Report(Verdict.BUSY, reason, requests=2)
+    host.run(drain_timeout=1)
+    assert f"drain: lb: waiting: {shown}" in host.lines
+
+
 @pytest.mark.parametrize(("busy_until", "warnings"), [(5, 0), (600, 1)])
 def test_the_command_waits_for_requests_that_arrived_after_the_drain(host, busy_until, warnings):
     def report(_):
