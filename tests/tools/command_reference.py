@@ -28,6 +28,8 @@ USUAL_FLAGS = {"gossip": ("--rpc-addr", "--rpc-auth"), "gossip-lb": ("--lb-confi
 """The flags that most commands of a program have. The program's section names the other commands."""
 MAX_NAMED_SETTINGS = 4
 """If a command has more settings than this, its section has only the link to the settings."""
+MAX_OBVIOUS_WORDS = 2
+"""An example that adds at most this many words to the command only repeats its usage or one flag."""
 INTRODUCTION = """\
 # Commands
 
@@ -159,12 +161,12 @@ def _section(ctx: click.Context, shared: Collection[Flag], earlier: Mapping[Flag
 
 
 def _usage(ctx: click.Context, command: DocumentedCommand) -> Iterator[str]:
-    """Yield the command's arguments and its examples, unless they only repeat its name."""
+    """Yield the command's arguments and its examples, unless all examples are obvious."""
     arguments = [piece for piece in command.collect_usage_pieces(ctx) if piece != "[OPTIONS]"]
     if arguments:
         yield f"Usage: `{ctx.command_path} {' '.join(arguments)}`"
     examples = command.example_lines(ctx)
-    if any(line.removesuffix(" --format json") != ctx.command_path for line in examples):
+    if any(len(line.removeprefix(ctx.command_path).split()) > MAX_OBVIOUS_WORDS for line in examples):
         yield "\n".join(("```sh", *examples, "```"))
 
 
