@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from gossip.errors import CommandFailedError, os_reason
 from gossip.system.atomic_file import path_exists
 
 
@@ -29,3 +30,11 @@ class OutputFile(click.Path):
         if not os.access(path.parent, os.W_OK | os.X_OK):
             self.fail(f"Directory '{path.parent}' is not writable.", param, ctx)
         return path
+
+
+def write_output(path: Path, text: str) -> None:
+    """Write `text` to an output file, or raise CommandFailedError."""
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise CommandFailedError(f"cannot write {path}: {os_reason(error)}") from None

@@ -7,6 +7,7 @@ import click
 from gossip.cli.help import documented
 
 SUMMARIES = {
+    "converge": "Measure convergence time by cluster size",
     "run": "Run a scenario from a TOML file",
     "swarm": "Run many generated scenarios and report violations",
     "replay": "Run the generated scenario of one seed",

@@ -23,6 +23,7 @@ from gossip.cli.settings_flags import (
 )
 from gossip.cli.sim_help import document_sim
 from gossip.cli.simulator.command import sim_commands
+from gossip.cli.simulator.converge import converge_command
 from gossip.text.escape import one_line
 from gossip.version import build
 from lb.cli.commands import COMMANDS, lb_config_option
@@ -36,6 +37,7 @@ from lb.cli.help import (
 )
 
 if TYPE_CHECKING:
+    from gossip.sim.experiment import Experiment
     from gossip.sim.plugins import Riders
 
 
@@ -244,8 +246,15 @@ def _riders() -> "Riders":
     return RIDERS
 
 
+def _experiment() -> "type[Experiment]":
+    from lb.sim.experiment import SiteExperiment
+
+    return SiteExperiment
+
+
 sim = sim_commands(_riders, group=SerfGroup, command=SerfCommand)
 sim.help = "Simulate load balancers in a cluster with reproducible faults, and check which servers they use."
+sim.add_command(converge_command(_experiment, "Simulate how long a change takes to reach haproxy.cfg."))
 document_sim(sim)
 for command in (*COMMANDS, completion, sim):
     cli.add_command(command)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import sys
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
@@ -18,12 +17,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from gossip.cli.output_file import OutputFile
-from gossip.errors import CommandFailedError, os_reason
+from gossip.cli.output_file import OutputFile, write_output
+from gossip.cli.simulator.workers import MAX_JOBS, run_all
+from gossip.errors import CommandFailedError
 from gossip.sim.plugins import Plugins
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator, Mapping
+    from collections.abc import Mapping
 
     from gossip.cli.simulator.node_views import Beliefs
     from gossip.sim.observer import Counting
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 LABEL_WIDTH = 8
 MIN_WIDTH = 20
 MAX_SEEDS = 1_000_000
-MAX_JOBS = 256
 _SEEDS = re.compile(r"(\d{1,18})(?:\.\.(\d{1,18}))?", re.ASCII)
 
 
@@ -188,8 +187,8 @@ def swarm(
     failed = []
     total: Counter[str] = Counter()
     work = [SeedJob(seed, most_nodes, wire, plugins) for seed in range(first, last + 1)]
-    with closing(_run_seeds(work, jobs)) as results:
-        for result in _with_progress(results, len(work)):
+    with closing(run_all(_run_seed, work, jobs)) as results:
+        for result in results:
             outcome = result.outcome
             if digests:
                 click.echo(f"{outcome.scenario.seed} {outcome.digest}")
@@ -238,17 +237,6 @@ def _assign_roles(scenario: Scenario, plugins: Plugins) -> Scenario:
     return plugins.cast(scenario) if plugins.cast else scenario
 
 
-def _run_seeds(work: list[SeedJob], jobs: int) -> Generator[RunResult, None, None]:
-    """Run `work` in `jobs` processes, and yield the results in the order of the seeds."""
-    if jobs == 1:
-        yield from map(_run_seed, work)
-        return
-    from concurrent.futures import ProcessPoolExecutor
-
-    with ProcessPoolExecutor(jobs) as pool:
-        yield from pool.map(_run_seed, work, chunksize=4)
-
-
 def _run_seed(work: SeedJob) -> RunResult:
     from gossip.sim.run import ScenarioRun
 
@@ -270,14 +258,6 @@ def _counts(counting: list[Counting]) -> dict[str, int]:
 
 def _format_counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{label} {number}" for label, number in counts.items())
-
-
-def _with_progress(results: Iterator[RunResult], length: int) -> Iterator[RunResult]:
-    if not sys.stderr.isatty():
-        yield from results
-        return
-    with click.progressbar(results, length=length, label="swarm", file=sys.stderr) as bar:
-        yield from bar
 
 
 def _run_and_print(scenario: Scenario, plugins: Plugins, options: RunOptions) -> None:
@@ -329,7 +309,4 @@ def _write_picture(path: Path, scenario: Scenario, beliefs: Beliefs, about: str,
     changes, keys = rows_of(beliefs, about)
     subject = f"what each node believes about {about}" if about else "errors in each node's view"
     title = f"{scenario.name or 'scenario'}, seed {scenario.seed}: {subject}"
-    try:
-        path.write_text(picture(title, changes, keys, beliefs.notes, ended), encoding="utf-8")
-    except OSError as error:
-        raise CommandFailedError(f"cannot write {path}: {os_reason(error)}") from None
+    write_output(path, picture(title, changes, keys, beliefs.notes, ended))
