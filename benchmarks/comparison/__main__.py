@@ -4,6 +4,7 @@
     python -m benchmarks.comparison --only crowd-2      # repeat one trial, and publish it with the others
     python -m benchmarks.comparison --kept              # publish the stored results without measuring
     python -m benchmarks.comparison --only haproxy --agents 8    # an experiment, which publishes nothing
+    python -m benchmarks.comparison converge --agents 32         # a short run, beside the simulator
 
 This needs `serf`, `haproxy`, `ip` and `iptables` on the PATH, and permission to create network namespaces.
 """
@@ -23,11 +24,13 @@ from benchmarks import release
 from benchmarks.comparison import guard, page
 from benchmarks.comparison.cluster import MAX_AGENTS, TrialFailedError
 from benchmarks.comparison.contender import OURS, SERF, Contender
+from benchmarks.comparison.figures import FIGURES
 from benchmarks.comparison.namespace import isolating_command
 from benchmarks.comparison.picture import picture
 from benchmarks.comparison.plans import PLANS, Plan, select
 from benchmarks.comparison.results import ROOT, Origin, Results, TrialResult
 from benchmarks.comparison.scenarios import WAITING_SCENARIOS
+from benchmarks.comparison.simulation_check import check_simulation
 from benchmarks.comparison.trial import Trial
 from gossip.errors import ConfigError
 
@@ -68,10 +71,14 @@ class Run:
     def _compare(self, name: str, trial: Trial, origin: Origin) -> bool:
         """Run one trial with both programs, store the result, and return whether the trial finished."""
         result = TrialResult(name, origin, trial.agents)
+        programs = [(name, trial, OURS, result.ours), (name, trial, self._peer, result.peer)]
         try:
-            has_ours = self._collect(name, trial, OURS, result.ours)
-            has_peer = self._collect(name, trial, self._peer, result.peer)
-            result.is_complete = has_ours and has_peer
+            if trial.scenario == "converge":  # it mostly waits, so its two clusters run side by side
+                with ThreadPool(len(programs)) as pool:
+                    finished = pool.starmap(self._collect, programs)
+            else:
+                finished = [self._collect(*each) for each in programs]
+            result.is_complete = all(finished)
         finally:
             result.store(self._directory)
         return result.is_complete
@@ -127,7 +134,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
 def compare(options: argparse.Namespace) -> list[str]:
     """Measure, print and publish as `options` say. Return a line for each problem."""
     plan = select(PLANS[options.plan], options.only.split(",") if options.only else (), options.agents)
-    directory = SAMPLE_DIRECTORY / ("bench-experiment" if options.is_experiment else options.plan)
+    directory = _directory(options, plan)
     peer = _peer(options)
     failed: list[str] = []
     if not options.kept:
@@ -138,13 +145,30 @@ def compare(options: argparse.Namespace) -> list[str]:
     elif not directory.exists():
         raise ConfigError(f"{directory} has no stored results: leave out --kept")
     results = Results(directory, plan if options.is_experiment else PLANS[options.plan])
-    print("", results.origin, "", page.tables(results, "Serf" if peer.is_serf else "other"), sep="\n")
-    problems = []
+    tables = f"{results.origin}\n\n{page.tables(results, 'Serf' if peer.is_serf else 'other')}"
+    print(f"\n{tables}")
+    if options.plan == "converge" and results.rows:
+        _write_report(directory, results, tables, plan["converge"].agents)
     if unfinished := sorted({*failed, *results.incomplete}):
-        problems.append(f"some trials did not finish: repeat them with --only {','.join(unfinished)}")
-    if results.rows and not options.is_experiment:
-        problems += _publish(options, results)
-    return problems
+        return [f"some trials did not finish: repeat them with --only {','.join(unfinished)}"]
+    if options.is_experiment or options.plan == "converge":
+        return []
+    return _publish(options, results)
+
+
+def _directory(options: argparse.Namespace, plan: Plan) -> Path:
+    if options.plan == "converge":
+        return SAMPLE_DIRECTORY / f"converge-{plan['converge'].agents}"
+    return SAMPLE_DIRECTORY / ("bench-experiment" if options.is_experiment else options.plan)
+
+
+def _write_report(directory: Path, results: Results, tables: str, agents: int) -> None:
+    """Print the check of the simulator, and write all tables and a plot into `directory`."""
+    check = check_simulation(results, agents, directory / "simulated.json")
+    (directory / "converge.md").write_text(f"{tables}\n{check}")
+    times = [name for name, figure in FIGURES.items() if not figure.is_total]
+    (directory / "converge.svg").write_text(picture(results, times))
+    print(f"{check}\nThe tables, the samples and a plot are in {directory}")
 
 
 def _peer(options: argparse.Namespace) -> Contender:

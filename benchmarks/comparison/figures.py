@@ -69,11 +69,18 @@ MEMBERS = {
     "tags_3": Figure("tag change, 3 per second", WHOLE_MILLISECONDS),
     "tags_10": Figure("tag change, 10 per second", WHOLE_MILLISECONDS),
     "tags_loss": Figure("tag change, 10 per second, 5% loss", WHOLE_MILLISECONDS),
+    "tags": Figure("tag change", WHOLE_MILLISECONDS),
     "join": Figure("join", WHOLE_MILLISECONDS),
     "leave": Figure("graceful leave", WHOLE_MILLISECONDS),
     "crash": Figure("killed process", SECONDS),
     "vanish": Figure("vanished host", SECONDS),
 }
+SIMULATION_CHECK = {
+    f"{event}_{stage}": MEMBERS[event]
+    for event in ("tags", "join", "leave", "crash", "vanish")
+    for stage in ("half", "file")
+}
+"""The times until half of the members know, and until haproxy.cfg is written. They are in no other table."""
 COST = {
     "rest_cpu": Figure("CPU per second at rest", MILLISECONDS),
     "busy_cpu": Figure("CPU per second at 10 events per second", MILLISECONDS),
@@ -94,4 +101,4 @@ TABLES = {
     "Cost of one agent": COST,
     "Start": START,
 }
-FIGURES = {**HAPROXY, **MEMBERS, **FAULTS, **COST, **START}
+FIGURES = {**HAPROXY, **MEMBERS, **SIMULATION_CHECK, **FAULTS, **COST, **START}

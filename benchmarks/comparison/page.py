@@ -25,8 +25,6 @@ def write(results: Results, page: Path = PAGE) -> None:
     if not end:
         raise ValueError(f"{page} has no section that begins with {BEGIN.strip()}")
     caption = f"`make bench`, {results.origin}."
-    if results.incomplete:
-        caption += f" These trials did not finish: {', '.join(results.incomplete)}."
     caption = textwrap.fill(caption, LINE, break_on_hyphens=False)
     page.write_text(f"{before}{begin}{caption}\n\n{tables(results)}{end}{after}")
 

@@ -3,7 +3,7 @@
 The rows are fixed, so a figure in which Serf is better appears like any other.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from html import escape
 from math import log10
 from statistics import median, mode
@@ -25,13 +25,15 @@ MAX_FACTOR = 100.0
 BETTER, WORSE, GREY, BLACK = "#0b63c4", "#c4610b", "#666", "#000"
 
 
-def picture(results: Results) -> str:
-    """Return the SVG document. `results` must have at least one row."""
-    rows = {name: row for name, row in results.rows.items() if name in SHOWN and row.ratio is not None}
+def picture(results: Results, shown: Container[str] = SHOWN) -> str:
+    """Return the SVG document with the figures `shown`. `results` must have at least one row."""
+    rows = {name: row for name, row in results.rows.items() if name in shown and row.ratio is not None}
     usual_size = mode(row.agents for row in results.rows.values())
     shapes = list(_heading())
     y = TOP
     for title, figures in TABLES.items():
+        if rows.keys().isdisjoint(figures):
+            continue
         shapes.append(f'<path d="M{MARGIN} {y} H{WIDTH - MARGIN}" stroke="#ddd"/>')
         y += ROW - 2
         shapes.append(f'<text x="{MARGIN}" y="{y}" font-weight="bold">{title}</text>')
@@ -65,7 +67,7 @@ def _heading() -> Iterator[str]:
 
 
 def _conditions(agents: int, origin: str) -> Iterator[str]:
-    yield f"{agents} real agents on one machine, over loopback, with the LAN profile and no encryption."
+    yield f"{agents} real agents on one machine, with the LAN profile and no encryption."
     yield "Serf runs a handler that renders the file and reloads HAProxy. Serf batches member events for 1 s."
     yield from origin.split("; ")
 

@@ -23,6 +23,7 @@ PLANS: dict[str, Plan] = {
         "loss": Trial("loss", 8),
         **{f"crowd-{number}": Trial("crowd", 200) for number in (1, 2, 3)},
     },
+    "converge": {"converge": Trial("converge", 8)},
     "bench-guard": {"alone-1": ALONE, "guard-1": GUARD, "alone-2": ALONE, "guard-2": GUARD},
 }
 

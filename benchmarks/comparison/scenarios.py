@@ -3,13 +3,14 @@
 import time
 from collections.abc import Callable
 from functools import partial
+from itertools import cycle, takewhile
 from pathlib import Path
 
 from benchmarks.comparison import costs
 from benchmarks.comparison.broadcasts import busy, events, lose_datagrams, tags
-from benchmarks.comparison.cluster import STARTS_PER_SECOND, Cluster
+from benchmarks.comparison.cluster import CALM, STARTS_PER_SECOND, Cluster
 from benchmarks.comparison.figures import Measurements
-from benchmarks.comparison.membership import crash, join, leave, populate, under_load, vanish
+from benchmarks.comparison.membership import change_tag, crash, join, leave, populate, under_load, vanish
 from benchmarks.comparison.network import Bridge
 from benchmarks.comparison.outages import count_removals, drop, outages
 from benchmarks.comparison.site import Site
@@ -20,6 +21,8 @@ CROWD_TIMEOUT = 120.0
 LARGE_CALM = 15.0
 """Seconds for the machine to become idle after more than 100 agents have started."""
 OUTAGE_SECONDS = (5, 20, 120)
+CONVERGE_SECONDS = 120.0
+"""Seconds after which `converge` begins no further change."""
 
 
 def alone(cluster: Cluster, _: Path) -> Measurements:
@@ -69,6 +72,14 @@ def power_loss(cluster: Cluster, directory: Path) -> Measurements:
             yield figure, value
 
 
+def converge(cluster: Cluster, directory: Path) -> Measurements:
+    """Repeat the events of ``gossip sim converge`` for a fixed time."""
+    site = _bridged_site(cluster, directory, calm=CALM)
+    deadline = time.monotonic() + CONVERGE_SECONDS
+    changes = cycle([change_tag, leave, join, crash, join, vanish, join])
+    yield from under_load(site, takewhile(lambda _: time.monotonic() < deadline, changes))
+
+
 def outage(seconds: int, cluster: Cluster, directory: Path) -> Measurements:
     """Unplug up to a third of the hosts for `seconds`."""
     yield from outages(_bridged_site(cluster, directory), seconds, min(SAMPLES, cluster.size // 3))
@@ -99,11 +110,11 @@ def loss(cluster: Cluster, directory: Path) -> Measurements:
     yield "removed_loss", count_removals(site)
 
 
-def _bridged_site(cluster: Cluster, directory: Path) -> Site:
+def _bridged_site(cluster: Cluster, directory: Path, calm: float = LARGE_CALM) -> Site:
     cluster.network = Bridge()
     site = Site(cluster, directory)
     populate(site)
-    time.sleep(LARGE_CALM)  # other trials have started at the same time
+    time.sleep(calm)  # other trials have started at the same time
     return site
 
 
@@ -131,6 +142,9 @@ WAITING_SCENARIOS: dict[str, Scenario] = {
 }
 """These scenarios mostly wait for timeouts, so their trials run side by side."""
 SCENARIOS: dict[str, Scenario] = {
-    **{scenario.__name__: scenario for scenario in (alone, broadcasts, haproxy, large, crowd, guard)},
+    **{
+        scenario.__name__: scenario
+        for scenario in (alone, broadcasts, haproxy, large, crowd, guard, converge)
+    },
     **WAITING_SCENARIOS,
 }

@@ -47,6 +47,8 @@ class Site:
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
+        self.changed_at = 0.0
+        """The Unix time at which the latest measured change began."""
         self._directory = directory
         self._web_servers: dict[str, subprocess.Popen[bytes]] = {}
         self.address = cluster.seed = cluster.network.balancer
@@ -74,9 +76,9 @@ class Site:
         """Return the process ID of HAProxy's current worker."""
         return int(re.findall(r"^Pid: (\d+)", self._send("show info"), re.MULTILINE)[0])
 
-    def written_at(self, limit: float) -> float:
+    def written_at(self, limit: float, interval: float = POLL_INTERVAL) -> float:
         """Wait until haproxy.cfg has exactly the cluster's servers. Return the time, or `NEVER`."""
-        return self._time_of(self._is_written, limit, POLL_INTERVAL)
+        return self._time_of(self._is_written, limit, interval)
 
     def swapped_at(self) -> float:
         """Wait until haproxy.cfg and the worker have exactly the cluster's servers, and all are UP.

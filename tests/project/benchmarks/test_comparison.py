@@ -7,6 +7,7 @@ from xml.etree.ElementTree import fromstring
 import pytest
 
 from benchmarks import release
+from benchmarks.comparison import __main__ as command
 from benchmarks.comparison import guard, page
 from benchmarks.comparison.__main__ import Run, main
 from benchmarks.comparison.agent_log import AgentLog
@@ -192,9 +193,40 @@ def test_run_rewrites_only_its_own_section_of_the_results_page(measured, tmp_pat
     original, copy = page.PAGE.read_text(), tmp_path / "results.md"
     copy.write_text(original)
     page.write(measured(leave=0.5), copy)
-    page.write(Results(tmp_path, ["trial", "crowd-3"]), copy)
+    page.write(Results(tmp_path, ["trial"]), copy)
     text = copy.read_text()
     assert text.count("| graceful leave, ms | 8 | 1000 |") == 1
-    assert "did not finish: crowd-3." in text
     assert text.partition(page.BEGIN)[0] == original.partition(page.BEGIN)[0]
     assert text.partition(page.END)[2] == original.partition(page.END)[2]
+
+
+@pytest.fixture
+def published(tmp_path, monkeypatch):
+    """Redirect the stored results to `tmp_path`, and return a list of the results that get published."""
+    results = []
+    monkeypatch.setattr(command, "SAMPLE_DIRECTORY", tmp_path)
+    monkeypatch.setattr(page, "PICTURE", tmp_path / "picture.svg")
+    monkeypatch.setattr(page, "write", results.append)
+    return results
+
+
+def test_only_a_complete_benchmark_changes_the_docs(tmp_path, published):
+    store_crowd(tmp_path / "bench", "alone", 1.0)
+    assert main(["--kept", "--only", "alone"]) == 1
+    assert not published
+    for name in PLANS["bench"]:
+        store_crowd(tmp_path / "bench", name, 1.0)
+    assert main(["--kept"]) == 0
+    assert published
+
+
+@pytest.mark.system
+def test_short_comparison_checks_the_simulator_and_publishes_nothing(tmp_path, published):
+    directory = tmp_path / "converge-8"
+    real = {"join": [0.09], "tags": [0.2], "crash_file": [5.0], "vanish_swap": [NEVER]}
+    TrialResult("converge", ORIGIN, 8, real, real, is_complete=True).store(directory)
+    assert main(["converge", "--kept"]) == 0
+    rows = (directory / "converge.md").read_text().splitlines()[-len(real) :]
+    assert [row.split()[-2] for row in rows] == ["yes", "no", "yes", "no"]
+    assert "tag change" in (directory / "converge.svg").read_text()
+    assert not published

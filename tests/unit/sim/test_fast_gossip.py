@@ -6,16 +6,43 @@ from statistics import median
 import pytest
 from msgspec.structs import replace
 
-from benchmarks.comparison.simulated import RULES, broadcasts
 from gossip.serf.config import SerfConfig
-from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft
+from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
 from gossip.serf.members import MemberStatus
 from gossip.sim.host import PauseMode
 from gossip.sim.network import Conditions
+from gossip.sim.observer import Observer
+from gossip.swim.config import SwimConfig
 from gossip.swim.fast_gossip import QUIET_PERIOD
 from tests.unit.sim.harness import Watcher, advance, agree, block, cluster_of, until
 
-FAST, TICKS = RULES["fast gossip"], RULES["ticks only"]
+FAST = replace(SwimConfig.lan(), push_pull_interval=1e6)
+TICKS = replace(FAST, fast_gossip_rate=0)
+
+
+class Updates(Observer):
+    def __init__(self):
+        self.at = {}
+
+    def told(self, host, effects, now):
+        if any(isinstance(effect, MemberUpdated) for effect in effects):
+            self.at[host] = now
+
+
+def broadcasts(swim, members, loss, count):
+    """Yield the seconds that each tag change takes to reach all members, or infinity if it misses one."""
+    cluster = cluster_of(members, SerfConfig(swim=swim), seed=0, conditions=Conditions(loss=loss, only="udp"))
+    cluster.observers.append(updates := Updates())
+    hosts = cluster.up()
+    advance(cluster, QUIET_PERIOD)
+    for number in range(count):
+        advance(cluster, cluster.rng.random() * swim.gossip_interval)
+        updates.at.clear()
+        began, author, tags = cluster.now, cluster.rng.choice(hosts), {"value": str(number)}
+        cluster.command(author, lambda node, now, tags=tags: node.set_tags(tags, now), "tags")
+        while any(len(host.node.swim.queue) for host in hosts):
+            advance(cluster, swim.gossip_interval)
+        yield max(updates.at.get(host, inf) for host in hosts) - began
 
 
 def quiet_cluster(n, swim=FAST, **options):
@@ -31,7 +58,7 @@ def seen_by(watcher, name):
 
 
 def test_tag_change_reaches_64_members_within_10_ms_despite_loss():
-    times = [each.seconds for each in broadcasts(FAST, 64, loss=0.05, count=9)]
+    times = list(broadcasts(FAST, 64, loss=0.05, count=9))
     assert median(times) < 0.01
     assert max(times) < 2 * FAST.gossip_interval
 
@@ -120,7 +147,7 @@ def test_ticks_deliver_a_broadcast_whose_first_round_is_lost():
 def test_no_more_broadcasts_miss_a_member_than_with_ticks(members, count):
     def missed(swim):
         without_probes = replace(swim, probe_interval=1e6)  # this much loss would make members fail
-        return sum(each.seconds == inf for each in broadcasts(without_probes, members, 0.5, count))
+        return sum(seconds == inf for seconds in broadcasts(without_probes, members, 0.5, count))
 
     assert missed(FAST) <= missed(TICKS)
 
