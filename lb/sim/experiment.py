@@ -9,7 +9,7 @@ from gossip.sim.network import LONGEST
 from lb.sim.balancer import PLAN
 from lb.sim.fleet import BalancerFleet
 from lb.sim.haproxy import CHANGE_DELAY
-from lb.sim.roles import BACKEND, BALANCER, POOLS
+from lb.sim.roles import BACKEND, BALANCER, POOLS, PROBES
 
 BALANCER_NAME = "lb"
 
@@ -24,7 +24,7 @@ class SiteExperiment(Experiment):
         super().__init__(setup, size, run)
         self._fleet = BalancerFleet(self.cluster)
         self.cluster.observers.append(self._fleet)
-        self.cluster.add(BALANCER_NAME, tags=BALANCER)
+        self.cluster.add(BALANCER_NAME, tags=BALANCER | {PROBES: "yes"})
 
     def measure(self, event: Event, subject: Host) -> Sample:
         """Add the time until the swap that adds or removes `subject`, and the number of all swaps."""

@@ -3,7 +3,8 @@
 On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.responder` do
 this. Of the judge's actions, only ejections apply here, because probes would change the cluster's behaviour.
 `lb.sim.traffic` applies all of them. With ``wait_for_server``, members are probed, unverified servers are
-drained, and the judge chooses the interval of its polls.
+drained, and the judge chooses the interval of its polls. The tag `PROBES` enables only the probes and
+that interval.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import State
 from lb.queries.backend_hosts import Snapshot
 from lb.queries.release_history import ReleaseHistory
+from lb.sim.roles import PROBES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -92,13 +94,14 @@ class TrafficMonitor:
     def _run_judge(self, servers: Servers) -> None:
         assert self._node is not None, "a load balancer without an agent"
         membership, has_waits = Membership.of(self._node), bool(self._policy.config.waits)
+        may_probe = has_waits or PROBES in self._host.tags
         is_due = self.now >= self._judged_at + IDLE_INTERVAL - TIME_TOLERANCE
-        if has_waits and not is_due and not self._judge.needs_fast_polls(membership):
+        if may_probe and not is_due and not self._judge.needs_fast_polls(membership):
             return
         self._judged_at = self.now
         probes = self._judge.observe(servers, self._policy.snapshot, self._rules, membership, self.now)
         probed = set()
-        for member in probes.members if has_waits else ():
+        for member in probes.members if may_probe else ():
             if self._node.check_member(member, self._host.local_time(self._cluster.now)):
                 probed.add(member)
             self._cluster.driver.flush(self._host)
