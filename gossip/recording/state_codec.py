@@ -31,6 +31,8 @@ from typing import cast, get_args
 from msgspec import Struct, convert
 from msgspec.structs import astuple, replace
 
+from gossip.errors import RemoteProtocolError
+from gossip.recording.derived_fields import derive_fields, stored_fields
 from gossip.recording.framing import (
     OtherVersionError,
     RecordingError,
@@ -183,7 +185,9 @@ VALUES_BY_NAME = {cls.__name__: cls for cls in VALUES}
 ENUMS_BY_NAME = {cls.__name__: cls for cls in ENUMS}
 KIND = {cls: cls.__name__ for cls in (*PARTS, *VALUES, *ENUMS)}
 NUMBERED = frozenset((*PARTS, list, dict, Random))
-SLOTS: dict[type, tuple[str, ...]] = {cls: tuple(vars(cls).get("__slots__", ())) for cls in PARTS}
+SLOTS: dict[type, tuple[str, ...]] = {
+    cls: stored_fields(cls, vars(cls).get("__slots__", ())) for cls in PARTS
+}
 
 
 def digest(state: bytes) -> bytes:
@@ -217,10 +221,7 @@ def load_state(state: bytes) -> SerfNode:
             raise RecordingError(f"the state has more than {MAX_OBJECTS} objects")
         objects = convert(rows[1:], list[list[object]], builtin_types=(bytes,))
         fields = _checked_fields(rows[0], {str(row[0]) for row in objects})
-        node = _StateReader(objects, fields).read()
-    if not isinstance(node, SerfNode):
-        raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
-    return node
+        return _StateReader(objects, fields).read()
 
 
 class _StateWriter:
@@ -275,7 +276,7 @@ class _StateWriter:
             version, numbers, pending = obj.getstate()
             return [RANDOM, version, pending, *numbers]
         kind = type(obj)
-        names: Sequence[str] = SLOTS[kind] or tuple(sorted(vars(obj)))
+        names: Sequence[str] = SLOTS[kind] or stored_fields(kind, sorted(vars(obj)))
         fields = [getattr(obj, name) for name in names]
         if kind is Broadcast:
             fields[names.index("data")] = redacted(cast(Broadcast, obj).data)
@@ -324,10 +325,17 @@ class _StateReader:
             raise RecordingError("the state has more than one random generator")
         self._objects = [self._make(str(row[0])) for row in rows]
 
-    def read(self) -> object:
+    def read(self) -> SerfNode:
         for obj, row in zip(self._objects, self._rows, strict=True):
             self._fill(obj, row[1:])
-        return self._objects[0]
+        node = self._objects[0]
+        if not isinstance(node, SerfNode):
+            raise RecordingError(f"the state contains a {type(node).__name__} instead of a node")
+        try:
+            derive_fields(node, self._objects)
+        except RemoteProtocolError as error:
+            raise RecordingError(f"the state is corrupt: {error}") from None
+        return node
 
     def _value(self, raw: object) -> object:
         if not isinstance(raw, list):

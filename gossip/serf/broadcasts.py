@@ -61,9 +61,9 @@ class Broadcasts:
         self._dropped_before = {"intent": 0, "query": 0, "event": 0}  # totals at the last check
         finished = runtime.finished
         longest = longest_broadcast(config.swim)
-        self.intents = BroadcastQueue(config.max_queue_depth, longest, finished)
-        self.queries = BroadcastQueue(config.max_queue_depth, longest, finished)
-        self.events = BroadcastQueue(config.max_queue_depth, longest, finished)
+        self.intents = BroadcastQueue(config.max_queue_depth, longest, finished, runtime.backlog)
+        self.queries = BroadcastQueue(config.max_queue_depth, longest, finished, runtime.backlog)
+        self.events = BroadcastQueue(config.max_queue_depth, longest, finished, runtime.backlog)
         self._deadlines.set(QUEUE_CHECK, now + config.queue_check_interval)
 
     def send(self, queue: BroadcastQueue, message: bytes, token: int = 0) -> None:
@@ -82,10 +82,6 @@ class Broadcasts:
     def pending(self) -> int:
         """Return the number of queued broadcasts."""
         return len(self.intents) + len(self.queries) + len(self.events)
-
-    def has_unsent(self) -> bool:
-        """Return whether a queued broadcast has never been sent."""
-        return self.intents.has_unsent or self.queries.has_unsent or self.events.has_unsent
 
     def dropped(self) -> int:
         """Return how many broadcasts have been dropped because their queue was full."""

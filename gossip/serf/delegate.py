@@ -80,14 +80,6 @@ class SerfDelegate:
         """See `Delegate`."""
         self._roster.refuted(member.name, evidence)
 
-    def pending_broadcasts(self) -> int:
-        """See `Delegate`."""
-        return self._broadcasts.pending()
-
-    def has_unsent_broadcasts(self) -> bool:
-        """See `Delegate`."""
-        return self._broadcasts.has_unsent()
-
     def needs_full_round(self) -> bool:
         """See `Delegate`. Of Serf's broadcasts, only user events are always sent directly to all members."""
         return self._broadcasts.intents.has_unsent or self._broadcasts.queries.has_unsent

@@ -52,6 +52,8 @@ from gossip.serf.saved_state import FIRST_START, SavedState
 from gossip.serf.seeds import SeedKind, Seeds, SeedTerms
 from gossip.serf.tags import decode_tags, encode_tags
 from gossip.swim.context import Runtime
+from gossip.swim.detector import ProbeDue
+from gossip.swim.gossip_timer import GossipDue
 from gossip.swim.node import SwimNode
 from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, USER, Ack, Alive, Dead, Ping, PushPull
@@ -67,6 +69,9 @@ if TYPE_CHECKING:
     from gossip.swim.effects import OpenPushPull
     from gossip.wire.address import Address
     from gossip.wire.coordinate_codec import Coordinate
+
+FREQUENT_SWIM_TIMERS = GossipDue, ProbeDue
+"""These timers go straight to SWIM, because trying each case of a `match` is slow."""
 
 
 class LocalMember(Struct, frozen=True, gc=False):
@@ -224,7 +229,12 @@ class SerfNode:
         """Run all timers that are due at `now`."""
         self._swim.health.woke(now - self._deadlines.next(), now)
         while (timer := self._deadlines.pop_due(now)) is not None:
+            if type(timer) in FREQUENT_SWIM_TIMERS:
+                self._swim.handle_timeout(timer, now)
+                continue
             match timer:
+                case ReturnPingsDue():
+                    self._rejoin.ping_failed(self._swim, now)
                 case ReapDue():
                     self._roster.reap(now)
                 case PruneDue(name):
@@ -235,8 +245,6 @@ class SerfNode:
                     self._rejoin.round(now)
                 case SearchDue() if self._search:
                     self._search.round(self._swim.view.suspicions, now)
-                case ReturnPingsDue():
-                    self._rejoin.ping_failed(self._swim, now)
                 case AgainDue():
                     self._rejoin.follow_up()
                 case JoinDue():
@@ -254,7 +262,7 @@ class SerfNode:
 
     def effects(self) -> list[Effect]:
         """Return and clear the effects emitted since the last call."""
-        drained = self._effects[:]
+        drained = self._effects.copy()
         self._effects.clear()
         return drained
 

@@ -11,6 +11,8 @@ packet loss), and every start of an agent gets a separate generator.
 
 from __future__ import annotations
 
+import gc
+from contextlib import contextmanager
 from math import inf
 from random import Random
 from typing import TYPE_CHECKING, TypeVar
@@ -26,11 +28,11 @@ from gossip.sim.network import Conditions, Latency, Network
 from gossip.sim.schedule import Schedule
 from gossip.sim.trace import Trace
 from gossip.swim.incarnation import first_incarnation
-from gossip.wire.address import Address, pack_address
-from gossip.wire.messages import PushPull
+from gossip.wire.address import Address, pack_address, unpack_address
+from gossip.wire.messages import Alive, PushPull
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from gossip.serf.config import SerfConfig
     from gossip.sim.codec import WireCodec
@@ -48,6 +50,17 @@ LAN = Latency()
 CALM = Conditions()
 
 T = TypeVar("T")
+
+
+@contextmanager
+def _postponing_collections() -> Iterator[None]:
+    """Keep the garbage collector from scanning the growing member tables again and again."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(0)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 class Cluster:
@@ -134,19 +147,25 @@ class Cluster:
             observer.started(host, self.now)
         self.driver.flush(host)
 
+    @_postponing_collections()
     def make_converged(self, hosts: Sequence[Host]) -> None:
         """Put the running `hosts` into a converged state, with identical views and no queued broadcasts."""
         rows = tuple(host.node.local_state(join=False).nodes[0] for host in hosts if host.node)
+        are_new = all(
+            host.up_since == self.now and host.node and len(host.node.swim.table) == 1 for host in hosts
+        )
+        validated: list[Alive] = []
         for host in hosts:
             assert host.node is not None
-            host.node.merge_remote_state(
-                PushPull(join=False, nodes=rows, user_state=host.node.local_state(join=False).user_state),
-                initiated=True,
-                now=host.local_time(self.now),
-            )
-            queue = host.node.swim.queue
-            while len(queue):
-                queue.take(budget=1 << 30, limit=1)
+            now, swim = host.local_time(self.now), host.node.swim
+            state = PushPull(join=False, nodes=rows, user_state=host.node.local_state(join=False).user_state)
+            # The result is that of the merge alone, but only the first node validates and queues each member.
+            swim.view.adopt([alive for alive in validated if alive.node != host.name], now)
+            host.node.merge_remote_state(state, initiated=True, now=now)
+            if are_new and host is hosts[0] and not swim.rejected and not swim.view.evicted_members:
+                validated = [member.alive for member in swim.table.by_name.values()]
+            while len(swim.queue):
+                swim.queue.take(budget=1 << 30, limit=1)
             self.driver.flush(host)
 
     def join(self, host: Host, seeds: Iterable[str], *, replay: bool = False) -> None:
@@ -280,7 +299,8 @@ class Cluster:
         number = self._hosts_created
         assert number < MAX_HOSTS, f"more than {MAX_HOSTS} hosts"
         self._hosts_created += 1
-        fresh = Address(f"10.{number // 250 // 250}.{number // 250 % 250}.{number % 250 + 1}", PORT)
+        # The nodes use the same cached object, which makes their lookups by address faster.
+        fresh = unpack_address(bytes((10, number // 250 // 250, number // 250 % 250, number % 250 + 1)), PORT)
         host = Host(name, number, address or fresh, tags)
         self.hosts[name] = host
         self.driver.at[host.address] = host

@@ -47,6 +47,8 @@ DATAGRAM_OVERHEAD_BYTES = 28
 TIME_TOLERANCE = 1e-6
 """Tolerance in seconds for floating-point errors in times, which mostly come from adding clock offsets."""
 
+RUNNING, FROZEN = PauseMode.NONE, PauseMode.ALL  # looking up an enum's member is slow on Python 3.11
+
 
 class Driver:
     """Connects all nodes to the simulated network and clock."""
@@ -117,15 +119,15 @@ class Driver:
         host.node = None
         host.stop_reason = why
         host.down_since = self._schedule.now
-        host.stall = PauseMode.NONE
+        host.stall = RUNNING
         host.inbox, host.outbox = [], []
         host.waiting = 0
         host.work.clear()
 
     def resume(self, host: Host, *, timers_first: bool) -> None:
         """End the pause of `host`, and schedule everything that was postponed to run now, in order."""
-        was_frozen = host.stall is PauseMode.ALL
-        host.stall = PauseMode.NONE
+        was_frozen = host.stall is FROZEN
+        host.stall = RUNNING
         waiting = [*host.outbox, *host.inbox]
         host.inbox, host.outbox = [], []
         now = self._schedule.now
@@ -146,21 +148,21 @@ class Driver:
 
     def _execute(self, host: Host, node: SerfNode, effect: Effect) -> None:
         self.trace.effect(self._schedule.now, host.name, effect)
-        if isinstance(effect, OpenPushPull):
+        if type(effect) is OpenPushPull:
             self._run_or_postpone(host, partial(self.streams.anti_entropy, host, effect))
-        elif isinstance(effect, OpenStreamPing):
+        elif type(effect) is OpenStreamPing:
             self._run_or_postpone(host, partial(self.streams.stream_ping, host, effect))
-        elif isinstance(effect, ResolveSeeds):
+        elif type(effect) is ResolveSeeds:
             self._run_or_postpone(host, partial(self._resolve, host, host.life, effect))
-        elif isinstance(effect, ContactSeed):
+        elif type(effect) is ContactSeed:
             self._run_or_postpone(host, partial(self._contact, host, effect, node.expected_names(effect)))
-        elif isinstance(effect, LeaveAnnounced):
+        elif type(effect) is LeaveAnnounced:
             if host.drain:
                 end = partial(self._finish_leave, host, host.life)
                 self._schedule.at(self._schedule.now + host.drain, end)
             else:
                 node.finish_leave(host.local_time(self._schedule.now))
-        elif isinstance(effect, LeaveFinished):
+        elif type(effect) is LeaveFinished:
             # Defer the stop, because the remaining effects of this batch must be executed first.
             self._schedule.at(self._schedule.now, partial(self._stop_after_leave, host, host.life))
 
@@ -196,7 +198,7 @@ class Driver:
         """Finish a leave after its drain period. A paused agent does this when it resumes."""
         if host.life != life or host.node is None:
             return
-        if host.stall is not PauseMode.NONE:
+        if host.stall is not RUNNING:
             host.postpone_send(partial(self._finish_leave, host, life))
             return
         self.note(host.name, "has drained")
@@ -212,7 +214,7 @@ class Driver:
 
     def _run_or_postpone(self, host: Host, action: Callable[[], None]) -> None:
         """Run the network operation `action` now, or postpone it if the agent is paused."""
-        if host.stall is PauseMode.NONE:
+        if host.stall is RUNNING:
             action()
         else:
             host.postpone_send(action)
@@ -222,12 +224,12 @@ class Driver:
         host.packets_sent += 1
         if self._path is None:
             parts: Sequence[bytes] | bytes = effect.parts
-            size = DATAGRAM_OVERHEAD_BYTES + sum(map(len, effect.parts))
+            size = DATAGRAM_OVERHEAD_BYTES + len(b"".join(effect.parts))
         else:
             parts = self._path.seal(effect.parts, crc=effect.crc)
             size = DATAGRAM_OVERHEAD_BYTES + len(parts)
         host.bytes_sent += size
-        if host.stall is not PauseMode.NONE:
+        if host.stall is not RUNNING:
             host.postpone_send(partial(self._transmit, host, effect.to, parts, size))
             return
         self._transmit(host, effect.to, parts, size)
@@ -235,27 +237,27 @@ class Driver:
     def _transmit(self, host: Host, to: Address, parts: Sequence[bytes] | bytes, size: int) -> None:
         target = self.at.get(to)
         if target is not None:
-            arrival = partial(self._arrive, target, host, host.address, parts)
+            arrival = partial(self._arrive, target, host, parts)
             self._network.send(host.name, target.name, size, arrival)
 
-    def _arrive(self, target: Host, sender: Host, source: Address, parts: Sequence[bytes] | bytes) -> None:
+    def _arrive(self, target: Host, sender: Host, parts: Sequence[bytes] | bytes) -> None:
         """Handle a packet that reaches the host. It is queued if the agent cannot process it yet."""
         node = target.node
         if node is None:
             return
-        if target.stall is not PauseMode.NONE:
-            target.postpone_receive(partial(self._arrive, target, sender, source, parts))
+        if target.stall is not RUNNING:
+            target.postpone_receive(partial(self._arrive, target, sender, parts))
             return
         if self.processor is not None:
-            work = partial(self._handle, target, sender, source, parts)
+            work = partial(self._handle, target, sender, parts)
             self.processor.give(target, work, self.processor.machine.datagram)
             return
         if target.cost:
-            self._queue(target, partial(self._handle, target, sender, source, parts))
+            self._queue(target, partial(self._handle, target, sender, parts))
             return
-        self._handle(target, sender, source, parts)
+        self._handle(target, sender, parts)
 
-    def _handle(self, target: Host, sender: Host, source: Address, parts: Sequence[bytes] | bytes) -> None:
+    def _handle(self, target: Host, sender: Host, parts: Sequence[bytes] | bytes) -> None:
         """Pass a packet to the node on `target`."""
         node = target.node
         if node is None:
@@ -266,7 +268,7 @@ class Driver:
         now = self._schedule.now
         target.packets_received += 1
         self.trace.packet(now, sender.number, target.number, len(parts))
-        node.receive_packet(parts, source, target.local_time(now))
+        node.receive_packet(parts, sender.address, target.local_time(now))
         self.flush(target)
 
     def _queue(self, host: Host, action: Callable[[], None]) -> None:
@@ -279,7 +281,7 @@ class Driver:
 
     def _dequeue(self, host: Host, action: Callable[[], None]) -> None:
         host.waiting = max(0, host.waiting - 1)
-        if host.stall is not PauseMode.NONE:
+        if host.stall is not RUNNING:
             host.postpone_receive(
                 partial(self._queue, host, action)
             )  # queue the packet again when the pause ends
@@ -289,7 +291,7 @@ class Driver:
     def _wake(self, host: Host, life: int, at: float) -> None:
         """Handle a scheduled wake-up, unless it was superseded or the agent is frozen or has stopped."""
         node = host.node
-        if node is None or host.life != life or host.wake_at != at or host.stall is PauseMode.ALL:
+        if node is None or host.life != life or host.wake_at != at or host.stall is FROZEN:
             return
         host.wake_at = inf
         if self.processor is not None:

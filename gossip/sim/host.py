@@ -130,7 +130,8 @@ class Host:
     def local_time(self, now: float) -> float:
         """Convert the simulated time `now` to the time on this host's monotonic clock."""
         local = now + self.offset
-        self.last_now = max(self.last_now, local)
+        if local > self.last_now:  # noqa: PLR1730 - max() is slow, and this runs for every input
+            self.last_now = local
         return self.last_now
 
     def postpone_receive(self, action: Action) -> None:

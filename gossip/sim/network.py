@@ -240,6 +240,8 @@ class Network:
         return delay
 
     def _conditions(self, source: str, target: str, protocol: str) -> tuple[NetworkFault, ...]:
+        if not self._faults:
+            source = target = ""  # all links are alike, so a large cluster needs no entry for each link
         known = self._faults_by_link.get((source, target, protocol))
         if known is None:
             known = tuple(

@@ -42,7 +42,7 @@ def _row_of(member: object) -> tuple[object, ...]:
 _encode = msgspec.msgpack.Encoder(enc_hook=_row_of).encode
 
 
-class TraceEntry(msgspec.Struct, frozen=True):
+class TraceEntry(msgspec.Struct, frozen=True, gc=False):
     """One entry of the trace: an effect of a node, or the description of a command or fault."""
 
     at: float  # simulated time in seconds

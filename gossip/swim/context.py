@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from gossip.swim.dissemination import Backlog
 from gossip.swim.timers import Deadlines
 
 if TYPE_CHECKING:
@@ -15,11 +16,12 @@ if TYPE_CHECKING:
 
 
 class Runtime:
-    """A node's timers, its random generator, and the tokens of the broadcasts that have finished."""
+    """A node's timers, its random generator, its queues' totals, and the tokens of finished broadcasts."""
 
-    __slots__ = ("deadlines", "finished", "rng")
+    __slots__ = ("backlog", "deadlines", "finished", "rng")
 
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.deadlines = Deadlines()
         self.finished: list[int] = []
+        self.backlog = Backlog()

@@ -37,12 +37,6 @@ class Delegate(Protocol):
     def suspicion_refuted(self, member: Member, evidence: Evidence, now: float) -> None:
         """Called when a suspect refutes the suspicion with a higher incarnation number."""
 
-    def pending_broadcasts(self) -> int:
-        """Return how many broadcasts of the upper layer are queued."""
-
-    def has_unsent_broadcasts(self) -> bool:
-        """Return whether a queued broadcast of the upper layer has never been sent."""
-
     def needs_full_round(self) -> bool:
         """Return whether an unsent broadcast of the upper layer needs more than a repair round."""
 
@@ -50,6 +44,7 @@ class Delegate(Protocol):
         """Return at most `room` queued user messages that together fit into `budget` bytes.
 
         Each message includes its type byte, and costs two bytes of the budget in addition to its length.
+        The upper layer's queues must use the `Backlog` of the node's `Runtime`.
         """
 
     def broadcast_finished(self, token: int, now: float) -> None:

@@ -41,10 +41,20 @@ class Broadcast:
         self.transmits = 0
 
 
+class Backlog:
+    """The totals of all broadcast queues of one node, which the node checks after every input."""
+
+    __slots__ = ("queued", "unsent")
+
+    def __init__(self) -> None:
+        self.queued = 0
+        self.unsent = 0  # queued broadcasts that have never been sent
+
+
 Tier = dict[int, list[Broadcast]]
 """The broadcasts that have been sent equally often, grouped by length. Each list is ordered oldest first."""
 
-_serial = attrgetter("serial")
+_data, _serial = attrgetter("data"), attrgetter("serial")
 
 
 class BroadcastQueue:
@@ -54,9 +64,19 @@ class BroadcastQueue:
     The owner of the queue must drain that list.
     """
 
-    __slots__ = ("_by_key", "_finished", "_longest", "_max_depth", "_serial", "_size", "dropped", "tiers")
+    __slots__ = (
+        "_backlog",
+        "_by_key",
+        "_finished",
+        "_longest",
+        "_max_depth",
+        "_serial",
+        "_size",
+        "dropped",
+        "tiers",
+    )
 
-    def __init__(self, max_depth: int, longest: int, finished: list[int]) -> None:
+    def __init__(self, max_depth: int, longest: int, finished: list[int], backlog: Backlog) -> None:
         self.tiers: list[Tier] = []
         self.dropped = 0  # broadcasts dropped because the queue was full
         self._max_depth = max_depth
@@ -65,6 +85,7 @@ class BroadcastQueue:
         self._size = 0
         self._serial = 0
         self._finished = finished
+        self._backlog = backlog
 
     def __len__(self) -> int:
         """Return the number of broadcasts still to be sent."""
@@ -101,6 +122,8 @@ class BroadcastQueue:
         if key is not None:
             self._by_key[key] = broadcast
         self._size += 1
+        self._backlog.queued += 1
+        self._backlog.unsent += 1
         self._insert([broadcast])
 
     def discard(self, key: object) -> None:
@@ -116,14 +139,11 @@ class BroadcastQueue:
         Each broadcast costs its length plus `COMPOUND_ENTRY_BYTES`, and counts as transmitted once more. Its
         token is reported after `known` transmissions. It leaves the queue after `limit` transmissions.
         """
-        if not self._size:
-            return []
+        parts: list[bytes] = []
         # Groups of broadcasts with equal length and transmission count, each ordered oldest first.
         taken: list[list[Broadcast]] = []
-        for tier in self.tiers:
-            if not tier:
-                continue
-            for length in sorted(tier, reverse=True):
+        for tier in filter(None, self.tiers):
+            for length in sorted(tier)[::-1]:
                 stack = tier[length]
                 cost = length + COMPOUND_ENTRY_BYTES
                 count = min(len(stack), room, budget // cost)
@@ -131,18 +151,26 @@ class BroadcastQueue:
                     continue
                 budget -= count * cost
                 room -= count
-                taken.append(stack[-count:])
-                del stack[-count:]
-                if not stack:
-                    del tier[length]
+                if count == len(stack):
+                    group = tier.pop(length)
+                else:
+                    group = stack[-count:]
+                    del stack[-count:]
+                taken.append(group)
+                parts += map(_data, group[::-1])
+            if len(parts) == self._size:
+                break
         # Move broadcasts to their next tier only after the loop above, so that none is taken twice.
         for group in taken:
             self._count_transmission(group, limit, limit if known is None else known)
-        return [broadcast.data for group in taken for broadcast in reversed(group)]
+        return parts
 
     def _count_transmission(self, group: list[Broadcast], limit: int, known: int) -> None:
         transmits = group[0].transmits + 1
+        if transmits == 1:
+            self._backlog.unsent -= len(group)
         if transmits >= limit:
+            self._backlog.queued -= len(group)
             self._size -= len(group)
             for broadcast in reversed(group):
                 self._finish(broadcast)
@@ -176,6 +204,9 @@ class BroadcastQueue:
         if not stack:
             del tier[len(broadcast.data)]
         self._size -= 1
+        self._backlog.queued -= 1
+        if broadcast.transmits == 0:
+            self._backlog.unsent -= 1
         self._finish(broadcast)
 
     def _finish(self, broadcast: Broadcast) -> None:

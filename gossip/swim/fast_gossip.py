@@ -58,8 +58,8 @@ class FastGossip:
         self._fall_back(now)
 
     def send_new_broadcasts(self, now: float) -> None:
-        """Send a round if a queued broadcast has never been sent."""
-        if not self._piggyback.has_unsent() or not self._table.has_others_alive():
+        """Send a round. Call this only if a queued broadcast has never been sent."""
+        if not self._table.has_others_alive():
             return
         refill = (now - self._tokens_at) * self._config.fast_gossip_rate
         tokens = min(self._tokens + refill, MAX_BURST_ROUNDS)

@@ -3,7 +3,7 @@
 The table `MIN_INCARNATION_INCREASE` holds all of these precedence rules (SWIM section 4.2).
 """
 
-from gossip.wire.address import Address, unpack_address
+from gossip.wire.address import unpack_address
 from gossip.wire.messages import Alive, MemberState, NodeState
 
 CRC_SINCE_PROTOCOL = 5
@@ -46,17 +46,32 @@ class Member:
     `alive` is the most recently accepted alive message. The object is shared, not copied.
     """
 
-    __slots__ = ("alive", "incarnation", "is_heard", "name", "rise_from", "rise_since", "since", "state")
+    __slots__ = (
+        "address",
+        "alive",
+        "incarnation",
+        "is_heard",
+        "name",
+        "rise_from",
+        "rise_since",
+        "since",
+        "state",
+    )
 
     def __init__(self, alive: Alive, now: float) -> None:
         self.name = alive.node
-        self.alive = alive
+        self.set_alive(alive)
         self.incarnation = alive.incarnation
         self.is_heard = False  # whether a packet ever came from its address, or it acked a probe
-        self.state = MemberState.ALIVE
+        self.state = ALIVE
         self.since = now  # when `state` was entered
         self.rise_from = alive.incarnation  # the incarnation at `rise_since`
         self.rise_since = now
+
+    def set_alive(self, alive: Alive) -> None:
+        """Store an accepted alive message, and the gossip address in it."""
+        self.address = unpack_address(alive.addr, alive.port)
+        self.alive = alive
 
     def enter(self, state: MemberState, incarnation: int, now: float) -> None:
         """Set the state and the incarnation. `since` is updated only if the state changes."""
@@ -66,11 +81,6 @@ class Member:
         self.incarnation = incarnation
 
     @property
-    def address(self) -> Address:
-        """The gossip address of the member."""
-        return unpack_address(self.alive.addr, self.alive.port)
-
-    @property
     def protocol_max(self) -> int:
         """The highest memberlist protocol version that the member supports."""
         return self.alive.versions[1]
@@ -78,7 +88,7 @@ class Member:
     @property
     def is_gone(self) -> bool:
         """Whether the member is dead or has left."""
-        return self.state >= MemberState.DEAD
+        return self.state >= DEAD
 
     def row(self) -> NodeState:
         """Return the member's entry for a push/pull."""

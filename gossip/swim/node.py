@@ -34,7 +34,7 @@ from gossip.swim.effects import Effect, MessageRejected, OpenPushPull
 from gossip.swim.evidence import Channel, Origin
 from gossip.swim.fast_gossip import FastGossip
 from gossip.swim.gossip_timer import GossipDue, GossipTicker
-from gossip.swim.member import Member
+from gossip.swim.member import ALIVE, LEFT, Member
 from gossip.swim.member_table import MemberTable
 from gossip.swim.path_check import PathCheckLate, PathChecks
 from gossip.swim.piggyback import Piggyback, longest_broadcast
@@ -52,7 +52,6 @@ from gossip.wire.messages import (
     Alive,
     Dead,
     IndirectPing,
-    MemberState,
     MessageType,
     Nack,
     NodeState,
@@ -135,9 +134,12 @@ class SwimNode:
         self.deadlines = runtime.deadlines
         self.health = LocalHealth(config.awareness_max, config.probe_interval)
         self.finished = runtime.finished  # tokens of finished broadcasts, including the upper layer's
-        self.queue = BroadcastQueue(MAX_QUEUED_MESSAGES, longest_broadcast(config), self.finished)
+        self._backlog = runtime.backlog
+        self.queue = BroadcastQueue(
+            MAX_QUEUED_MESSAGES, longest_broadcast(config), self.finished, self._backlog
+        )
         self.table = MemberTable(Member(me, now), rng)
-        self._piggyback = Piggyback(config, self.queue, delegate, emit)
+        self._piggyback = Piggyback(config, self.queue, self._backlog, delegate, emit)
         pings = Pings(self.table.me, rng)
         self.reclaims = Reclaims(config, self.table, pings, self._piggyback, emit, self.deadlines)
         self.view = View(
@@ -360,7 +362,7 @@ class SwimNode:
             return
         member = self.table.by_name[name]
         member.is_heard = True
-        if member.state is MemberState.ALIVE:
+        if member.state is ALIVE:
             self.last_heard = now
 
     def reject(self, source: str, error: RemoteProtocolError, *, report: bool = True) -> None:
@@ -388,9 +390,12 @@ class SwimNode:
     def _receive_suspect(self, encoded: bytes, source: Address, now: float) -> None:
         message = decode_gossip(encoded)
         assert isinstance(message, Suspect)
-        sender = self.table.name_at.get(source) or str(source)
         is_new = message.node not in self.view.suspicions
-        self.view.handle_suspect(message, encoded, now, Origin(Channel.GOSSIP, sender))
+        if is_new:
+            sender = self.table.name_at.get(source) or str(source)
+            self.view.handle_suspect(message, encoded, now, Origin(Channel.GOSSIP, sender))
+        else:  # a suspicion keeps only the origin of its first message
+            self.view.handle_suspect(message, encoded, now)
         self._verification.suspect_received(message.node, now, is_new=is_new)
         self._resend_leave(message)
 
@@ -447,13 +452,10 @@ class SwimNode:
         The reporter has evidently missed the leave broadcast. Without this reply, the reporter would mark the
         member as failed until its next push/pull. The reply costs one packet per accusation.
         """
-        accused, reporter = map(self.table.by_name.get, (message.node, message.reporter))
-        if (
-            accused is None
-            or accused.state is not MemberState.LEFT
-            or accused.incarnation < message.incarnation
-        ):
+        accused = self.table.by_name.get(message.node)
+        if accused is None or accused.state is not LEFT or accused.incarnation < message.incarnation:
             return
+        reporter = self.table.by_name.get(message.reporter)
         if reporter is not None and reporter is not self.table.me and not reporter.is_gone:
             left = Dead(accused.incarnation, accused.name, accused.name)
             self._piggyback.send_to_member(reporter, (encode(left),))
@@ -465,14 +467,14 @@ class SwimNode:
         """
         if request in self._asked:
             return False
-        if sum(known[0] == request[0] for known in self._asked) >= MAX_REQUESTS:
+        if self._asked and sum(known[0] == request[0] for known in self._asked) >= MAX_REQUESTS:
             raise RemoteProtocolError(f"more than {MAX_REQUESTS} requests of one kind in a datagram")
         self._asked.append(request)
         return True
 
     def _push_pull(self, now: float) -> None:
         me = self.table.me
-        for member in self.table.choose(1, lambda m: m is not me and m.state is MemberState.ALIVE):
+        for member in self.table.choose(1, lambda m: m is not me and m.state is ALIVE):
             self.push_pull_with(member)
         self._schedule_push_pull(now)
 
@@ -482,19 +484,19 @@ class SwimNode:
 
     def _after_input(self, now: float) -> None:
         """Update the retransmit limits, send new broadcasts, report finished ones, and arm the timer."""
-        self._update_retransmit_limits()
-        if self._fast_gossip is not None:
+        if len(self.table.by_name) != self._size:
+            self._update_retransmit_limits()
+        if self._backlog.unsent and self._fast_gossip is not None:
             self._fast_gossip.send_new_broadcasts(now)
         while self.finished:
             self._delegate.broadcast_finished(self.finished.pop(0), now)
-        self._ticker.arm(now)
+        if self._backlog.queued:
+            self._ticker.arm(now)
 
     def _update_retransmit_limits(self) -> None:
-        n = len(self.table)
-        if n != self._size:
-            self._size = n
-            self._piggyback.limit = transmissions(self.config, n)
-            self._piggyback.known = retransmit_limit(self.config.retransmit_mult, n)
+        self._size = len(self.table)
+        self._piggyback.limit = transmissions(self.config, self._size)
+        self._piggyback.known = retransmit_limit(self.config.retransmit_mult, self._size)
 
 
 # The handlers that `_receive` dispatches to, by type byte. `receive_packet` handles alive and user messages

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from gossip.swim.dissemination import (
     COMPOUND_ENTRY_BYTES,
     COMPOUND_HEADER_BYTES,
+    Backlog,
     BroadcastQueue,
     packed_size,
 )
@@ -46,13 +47,29 @@ def longest_broadcast(config: SwimConfig) -> int:
 class Piggyback:
     """Builds packets and emits them as `SendPacket` effects."""
 
-    __slots__ = ("_alternates", "_budget", "_delegate", "_emit", "_is_upper_turn", "_queue", "known", "limit")
+    __slots__ = (
+        "_alternates",
+        "_backlog",
+        "_budget",
+        "_delegate",
+        "_emit",
+        "_is_upper_turn",
+        "_queue",
+        "known",
+        "limit",
+    )
 
     def __init__(
-        self, config: SwimConfig, queue: BroadcastQueue, delegate: Delegate, emit: Callable[[Effect], None]
+        self,
+        config: SwimConfig,
+        queue: BroadcastQueue,
+        backlog: Backlog,
+        delegate: Delegate,
+        emit: Callable[[Effect], None],
     ) -> None:
         self._budget = packet_room(config)
         self._queue = queue
+        self._backlog = backlog
         self._delegate = delegate
         self._emit = emit
         self._alternates = config.alternate_queues
@@ -94,10 +111,6 @@ class Piggyback:
             self.send_to_member(member, accusations)
         return bool(parts)
 
-    def has_unsent(self) -> bool:
-        """Return whether a queued broadcast has never been sent."""
-        return self._queue.has_unsent or self._delegate.has_unsent_broadcasts()
-
     def needs_full_round(self, is_update: Callable[[object], bool]) -> bool:
         """Return whether an unsent broadcast needs a full round. `is_update` exempts a broadcast's key."""
         if self._delegate.needs_full_round():
@@ -106,7 +119,7 @@ class Piggyback:
 
     def pending(self) -> bool:
         """Return whether any broadcast is queued."""
-        return bool(len(self._queue) or self._delegate.pending_broadcasts())
+        return self._backlog.queued > 0
 
     def _take(self, budget: int, room: int) -> list[bytes]:
         if self._is_upper_turn:
@@ -119,8 +132,9 @@ class Piggyback:
         queued = len(self._queue)
         if not queued:
             return self._delegate.take_broadcasts(budget, room)
+        has_upper = self._backlog.queued > queued
         parts = self._queue.take(budget, self.limit, room, self.known)
         self._is_upper_turn = self._alternates and len(parts) < queued
-        if len(parts) < room:
+        if has_upper and len(parts) < room:
             parts += self._delegate.take_broadcasts(budget - packed_size(parts), room - len(parts))
         return parts

@@ -26,6 +26,7 @@ in docs/protocol 3.3 to 3.7.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
@@ -40,7 +41,7 @@ from gossip.swim.incarnation import (
     verify_first,
     verify_rise,
 )
-from gossip.swim.member import DEAD, LEFT, Member, supersedes
+from gossip.swim.member import ALIVE, DEAD, LEFT, SUSPECT, Member, supersedes
 from gossip.swim.suspicion import UNKNOWN_REPORTER, Suspicion
 from gossip.swim.timers import Timer
 from gossip.swim.versions import Versions
@@ -51,7 +52,6 @@ from gossip.wire.messages import (
     MAX_NAME_BYTES,
     Alive,
     Dead,
-    MemberState,
     NodeState,
     Suspect,
 )
@@ -162,13 +162,13 @@ class View:
                     member, suspicion.evidence(suspect.reporter, suspect.incarnation), now
                 )
             return
-        if not supersedes(MemberState.SUSPECT, suspect.incarnation, member.state, member.incarnation):
+        if not supersedes(SUSPECT, suspect.incarnation, member.state, member.incarnation):
             return
         if member is self._me:
             self._refute(suspect.incarnation, now)
             return
         self._gossip(member.name, encoded or encode(suspect))
-        member.enter(MemberState.SUSPECT, suspect.incarnation, now)
+        member.enter(SUSPECT, suspect.incarnation, now)
         suspicion = self._new_suspicion(suspect.reporter, now)
         suspicion.origin, suspicion.probe, suspicion.health = origin, probe, self._health.score
         self.suspicions[member.name] = suspicion
@@ -182,7 +182,7 @@ class View:
         member = self._table.by_name.get(dead.node)
         if member is None:
             return
-        state = MemberState.LEFT if dead.node == dead.reporter else MemberState.DEAD
+        state = LEFT if dead.node == dead.reporter else DEAD
         if not supersedes(state, dead.incarnation, member.state, member.incarnation):
             return
         self._verify_accusation(member, dead.incarnation, now)
@@ -206,11 +206,11 @@ class View:
         The suspicion is second-hand and has no named reporter. (memberlist names the receiving node as the
         reporter, so that every push/pull confirms the suspicion again.)
         """
-        if row.state is MemberState.ALIVE:
+        if row.state is ALIVE:
             known = self._table.by_name.get(row.name)
             if known is None or known is self._me or _has_new_information(row, known):
                 self.handle_alive(_alive_from_entry(row), None, now)
-        elif row.state is MemberState.LEFT:
+        elif row.state is LEFT:
             self.handle_dead(Dead(row.incarnation, row.name, row.name), None, now)
         else:
             message = Suspect(row.incarnation, row.name, UNKNOWN_REPORTER)
@@ -250,11 +250,11 @@ class View:
         """
         me = self._me.alive
         self._former = [*self._former, self._me.address][-MAX_FORMER_ADDRESSES:]
-        self._me.alive = Alive(me.incarnation, me.node, addr, me.port, me.meta, me.versions)
+        self._me.set_alive(Alive(me.incarnation, me.node, addr, me.port, me.meta, me.versions))
         try:
             self.announce(me.meta, 0)
         except LocalProtocolError:
-            self._me.alive = me
+            self._me.set_alive(me)
             raise
 
     def leave(self, token: int, now: float) -> None:
@@ -271,6 +271,15 @@ class View:
         claim = self._reclaims.timed_out(name, now)
         if claim is not None:
             self._accept(self._table.by_name[name], claim.alive, claim.encoded, now)
+
+    def adopt(self, messages: Sequence[Alive], now: float) -> None:
+        """Add new members without validation or gossip. The simulator starts large clusters this way."""
+        for versions, members in Counter([alive.versions for alive in messages]).items():
+            self.versions.add(versions, members)
+        for alive in messages:
+            member = Member(alive, now)
+            self._table.add(member)
+            self._delegate.member_joined(member, now)
 
     def forget(self, members: Iterable[Member]) -> None:
         """Drop the version counts and claims of members that were removed from the table."""
@@ -316,7 +325,7 @@ class View:
     def _evict(self, member: Member, now: float) -> None:
         self.evicted_members += 1
         if not member.is_gone:
-            member.enter(MemberState.DEAD, member.incarnation, now)
+            member.enter(DEAD, member.incarnation, now)
             self._delegate.member_gone(member, Evidence(self._me.name), now)
         self._drop_suspicion(member.name)
         self._queue.discard(member.name)
@@ -326,7 +335,7 @@ class View:
     def _renew(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
         if member.address != unpack_address(alive.addr, alive.port):
             self._reclaims.add_claim(member, alive, encoded, now)
-        elif supersedes(MemberState.ALIVE, alive.incarnation, member.state, member.incarnation):
+        elif supersedes(ALIVE, alive.incarnation, member.state, member.incarnation):
             self._accept(member, alive, encoded, now)
 
     def _accept(self, member: Member, alive: Alive, encoded: bytes | None, now: float) -> None:
@@ -342,11 +351,11 @@ class View:
         suspicion = self._drop_suspicion(member.name)
         old_state, old_meta, old_address = member.state, member.alive.meta, member.address
         self._table.unlist_address(member)
-        member.alive = alive
+        member.set_alive(alive)
         self._table.list_address(member)
-        member.enter(MemberState.ALIVE, alive.incarnation, now)
+        member.enter(ALIVE, alive.incarnation, now)
         self._gossip(member.name, encoded)
-        if old_state >= MemberState.DEAD:
+        if old_state >= DEAD:
             self._delegate.member_joined(member, now)
             return
         if suspicion is not None:
@@ -415,7 +424,7 @@ class View:
             self._gossip(self._me.name, encode(self._own_alive(accused, self._me.alive.meta)))
 
     def _set_incarnation(self, incarnation: int, meta: bytes) -> None:
-        self._me.alive = self._own_alive(incarnation, meta)
+        self._me.set_alive(self._own_alive(incarnation, meta))
         self._me.incarnation = incarnation
 
     def _own_alive(self, incarnation: int, meta: bytes) -> Alive:

@@ -30,12 +30,13 @@ class Deadlines:
     Timers with equal deadlines fire in the order in which they were set.
     """
 
-    __slots__ = ("_at", "_heap", "_serial")
+    __slots__ = ("_at", "_heap", "_next", "_serial")
 
     def __init__(self) -> None:
         self._at: dict[Timer, tuple[float, int, Timer]] = {}  # the live heap entry of each timer
         self._heap: list[tuple[float, int, Timer]] = []
         self._serial = 0
+        self._next: float | None = None  # the result of `next`, until a timer changes
 
     def __len__(self) -> int:
         """Return the number of pending timers."""
@@ -52,6 +53,7 @@ class Deadlines:
     def set(self, timer: Timer, at: float) -> None:
         """Schedule `timer` for the time `at`, replacing any deadline that it already has."""
         self._serial += 1
+        self._next = None
         entry = self._at[timer] = (at, self._serial, timer)
         heappush(self._heap, entry)
         if len(self._heap) > 2 * len(self._at) + MAX_STALE_ENTRIES:
@@ -61,6 +63,7 @@ class Deadlines:
     def cancel(self, timer: Timer) -> None:
         """Cancel `timer`; do nothing if it is not pending."""
         self._at.pop(timer, None)
+        self._next = None
 
     def pop_due(self, now: float) -> Timer | None:
         """Remove and return the earliest timer that is due at `now`, or None."""
@@ -68,14 +71,14 @@ class Deadlines:
             return None
         _, _, timer = heappop(self._heap)
         del self._at[timer]
+        self._next = None
         return timer
 
     def next(self) -> float:
         """Return the earliest deadline, or `math.inf` if no timer is pending."""
-        heap = self._heap
-        while heap:
-            entry = heap[0]
-            if self._at.get(entry[2]) == entry:
-                return entry[0]
-            heappop(heap)
-        return inf
+        if self._next is None:
+            heap = self._heap
+            while heap and self._at.get(heap[0][2]) != heap[0]:
+                heappop(heap)
+            self._next = heap[0][0] if heap else inf
+        return self._next

@@ -81,9 +81,7 @@ class Verification:
         suspicion = self._view.suspicions.get(name)
         if suspicion is None:
             return
-        is_healthy = not self._health.score and self._health.lag(now) <= TOLERATED_LAG
-        others = len(self._table) - 2  # excludes the suspect and this node
-        if is_new and is_healthy and self._rng.random() * others < self._config.verifiers:
+        if is_new and self._volunteers(now):
             self._detector.check(self._table.by_name[name], now)
         self._declare_dead_if_verified(name, suspicion, now)
 
@@ -111,6 +109,11 @@ class Verification:
         if suspicion is not None and suspicion.absent_since is not None and not suspicion.is_verified:
             self._detector.check(self._table.by_name[name], now, by_all_paths=True)
             self._deadlines.set(LookAgain(name), now + self._config.probe_interval)
+
+    def _volunteers(self, now: float) -> bool:
+        is_healthy = not self._health.score and self._health.lag(now) <= TOLERATED_LAG
+        others = len(self._table) - 2  # excludes the suspect and this node
+        return is_healthy and self._rng.random() * others < self._config.verifiers
 
     def _declare_dead_if_verified(self, name: str, suspicion: Suspicion, now: float) -> None:
         """Declare a verified suspect dead if enough members have reported it.

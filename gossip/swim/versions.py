@@ -24,10 +24,10 @@ class Versions:
     def __init__(self) -> None:
         self._counts: list[dict[int, int]] = [{} for _ in range(VERSION_BYTES)]
 
-    def add(self, versions: bytes) -> None:
-        """Add a member's six version bytes to the counts."""
+    def add(self, versions: bytes, members: int = 1) -> None:
+        """Count `members` more members that advertise these six version bytes."""
         for counts, version in zip(self._counts, versions, strict=True):
-            counts[version] = counts.get(version, 0) + 1
+            counts[version] = counts.get(version, 0) + members
 
     def remove(self, versions: bytes) -> None:
         """Remove a member's six version bytes from the counts."""

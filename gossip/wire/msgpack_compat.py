@@ -20,7 +20,7 @@ Whatever the input, the reading functions raise only `RemoteProtocolError`.
 
 from collections.abc import Callable, Mapping
 
-from msgpack import ExtraData, UnpackException, packb, unpackb
+from msgpack import ExtraData, Packer, UnpackException, unpackb
 
 from gossip.errors import RemoteProtocolError
 
@@ -49,9 +49,8 @@ Fields = Mapping[bytes, object]
 
 def pack_value(value: object) -> bytes:
     """Encode a string, bytes, a number, None (as nil), or a list or map of these."""
-    packed: bytes = packb(
-        value, use_bin_type=False, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES
-    )
+    packer = Packer(use_bin_type=False, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES)
+    packed: bytes = packer.pack(value)
     return packed
 
 

@@ -165,7 +165,7 @@ class Layout(Generic[M]):
             if wire.type.write is not None:
                 names[f"write_{name}"] = wire.type.write
                 value = f"write_{name}({value})"
-            item = f"{wire.name!r}: {value}"
+            item = f"{wire.name.encode()!r}: {value}"
             if wire.type.omit_empty:
                 item = f"**({{{item}}} if {value} else EMPTY)"
             items.append(item)

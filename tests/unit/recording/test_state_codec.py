@@ -73,7 +73,28 @@ def test_every_stateful_class_is_in_the_allowlist():
         cls for cls in found if not issubclass(cls, Struct | int) and not hasattr(cls, "_is_protocol")
     }
     stateful -= set(ENUMS)
-    assert {cls.__name__ for cls in stateful} - {cls.__name__ for cls in PARTS} == set()
+    assert {cls.__name__ for cls in stateful} - {cls.__name__ for cls in PARTS} == {"Backlog"}  # derived
+
+
+def derived_fields(node):
+    swim = node.swim
+    addresses = [member.address for member in swim.table.by_name.values()]
+    return swim._backlog.queued, swim._backlog.unsent, swim._ticker._is_armed, node.next_deadline(), addresses
+
+
+def test_derived_fields_are_restored_at_each_stage_of_a_broadcast():
+    node = new_node()
+    node.receive_packet([encode(alive("n1"))], address_of("n1"), START)
+    node.user_event("deploy", b"", coalesce=False, now=START)
+    for _ in range(10):
+        assert derived_fields(load_state(dump_state(node))) == derived_fields(node)
+        node.handle_timeout(node.next_deadline())
+
+
+def test_member_with_an_invalid_address_is_rejected():
+    node = new_node()
+    node.swim.table.me.alive = alive("n1", addr=b"abc")
+    assert "the state is corrupt: address of 3 bytes" in load_error(dump_state(node))
 
 
 def test_object_of_an_unlisted_class_cannot_be_written():

@@ -96,7 +96,7 @@ def test_detects_metadata_change_within_an_incarnation_unless_the_member_moved()
     member = row(cluster, "n0", "n1")
     update(cluster, "n0", "n1")
     move_name(cluster, meta=b"elsewhere")
-    member.alive = replace(member.alive, meta=b"other")
+    member.set_alive(replace(member.alive, meta=b"other"))
     with breaks("metadata never changes within an incarnation: n0 listed n1"):
         update(cluster, "n0", "n1")
 
@@ -259,7 +259,7 @@ def move_name(
     port, addr = cluster.hosts[to].address.port, pack_address(cluster.hosts[to].address.host)
     swim = cluster.hosts["n0"].node.swim
     swim.table.unlist_address(member)
-    member.alive = replace(member.alive, addr=addr, port=port, meta=meta or member.alive.meta)
+    member.set_alive(replace(member.alive, addr=addr, port=port, meta=meta or member.alive.meta))
     member.state = MemberState.ALIVE
     update(cluster, "n0", "n1")
 
@@ -291,7 +291,7 @@ def test_detects_move_back_to_an_older_agent():
     cluster.run(10.0)
     assert row(cluster, "n0", "n1").alive.addr != first.addr
     update(cluster, "n0", "n1")
-    member.alive = first
+    member.set_alive(first)
     with breaks("a name moves only to a newer agent: n0 moved n1"):
         update(cluster, "n0", "n1")
 

@@ -1,8 +1,12 @@
 """The simulator's event queue runs events in chronological order."""
 
+from functools import partial
 from math import inf
 
-from gossip.sim.schedule import Schedule
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gossip.sim.schedule import SOON, Schedule
 
 
 def test_events_run_in_chronological_order():
@@ -37,3 +41,18 @@ def test_event_in_the_past_runs_immediately_without_rewinding_the_clock():
     schedule.run(6.0)
     assert seen == [5.0]
     assert schedule.next() == inf
+
+
+@given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2))))
+def test_the_order_of_events_does_not_depend_on_how_far_ahead_they_were_scheduled(steps):
+    schedule, seen, events = Schedule(), [], []
+    unit, now = SOON / 2, 0
+    for number, (delay, advance) in enumerate(steps):
+        event = ((now + delay) * unit, number)
+        events.append(event)
+        schedule.at(event[0], partial(seen.append, event))
+        now += advance
+        schedule.run(now * unit)
+        assert seen == sorted(each for each in events if each[0] <= schedule.now)
+        assert len(schedule) == len(events) - len(seen)
+        assert schedule.next() == min((at for at, _ in events if at > schedule.now), default=float("inf"))

@@ -11,7 +11,7 @@ from typing import TypeVar
 from gossip.swim.config import SwimConfig
 from gossip.swim.context import Runtime
 from gossip.swim.detector import PROBE, ProbeDue
-from gossip.swim.dissemination import BroadcastQueue
+from gossip.swim.dissemination import Backlog, BroadcastQueue
 from gossip.swim.effects import Effect, SendPacket
 from gossip.swim.evidence import Evidence
 from gossip.swim.member import Member
@@ -81,7 +81,8 @@ class Layer:
         self.finished: list[int] = []
         self.payload: bytes | None = None  # included in acks
         self.completed: list[tuple[str, float, bytes]] = []
-        self.queue = BroadcastQueue(100, 1396, [])
+        self.backlog = Backlog()
+        self.queue = BroadcastQueue(100, 1396, [], self.backlog)
 
     def member_joined(self, member: Member, now: float) -> None:
         self.events.append(("joined", member.name))
@@ -100,12 +101,6 @@ class Layer:
 
     def suspicion_refuted(self, member: Member, evidence: Evidence, now: float) -> None:
         self.events.append(("refuted", member.name))
-
-    def pending_broadcasts(self) -> int:
-        return len(self.queue)
-
-    def has_unsent_broadcasts(self) -> bool:
-        return self.queue.has_unsent
 
     def needs_full_round(self) -> bool:
         return self.queue.has_unsent
@@ -141,9 +136,9 @@ class Rig:
         self.now = 1000.0
         self.effects: list[Effect] = []
         self.layer = layer or Layer()
-        self.node = SwimNode(
-            self.config, alive(ME), self.layer, self.effects.append, Runtime(Random(seed)), now=self.now
-        )
+        runtime = Runtime(Random(seed))
+        runtime.backlog = self.layer.backlog
+        self.node = SwimNode(self.config, alive(ME), self.layer, self.effects.append, runtime, now=self.now)
         self.add_members(*members)
 
     # --- driving ------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.swim.dissemination import COMPOUND_ENTRY_BYTES, BroadcastQueue
+from gossip.swim.dissemination import COMPOUND_ENTRY_BYTES, Backlog, BroadcastQueue
 
 PACKET = 1398
 LONGEST = PACKET - COMPOUND_ENTRY_BYTES
@@ -14,7 +14,7 @@ HIGH_LIMIT = 99
 
 def queue(max_depth: int = 100) -> tuple[BroadcastQueue, list[int]]:
     finished: list[int] = []
-    return BroadcastQueue(max_depth, LONGEST, finished), finished
+    return BroadcastQueue(max_depth, LONGEST, finished, Backlog()), finished
 
 
 def test_an_empty_queue_has_nothing_to_send():
@@ -228,7 +228,8 @@ TAKE = st.tuples(st.integers(-5, 60), st.integers(1, 4), st.integers(0, 6))
 
 @given(st.lists(st.one_of(ENQUEUE.map(lambda e: ("enqueue", *e)), TAKE.map(lambda t: ("take", *t)))))
 def test_the_queue_matches_the_reference_model(steps):
-    broadcasts, finished = queue(8)
+    finished, backlog = [], Backlog()
+    broadcasts = BroadcastQueue(8, LONGEST, finished, backlog)
     model = Model()
     for token, step in enumerate(steps, 1):
         match step:
@@ -241,7 +242,8 @@ def test_the_queue_matches_the_reference_model(steps):
                 assert parts == model.take(budget, limit, room)
                 assert sum(len(part) + COMPOUND_ENTRY_BYTES for part in parts) <= max(budget, 0)
                 assert len(parts) <= room
-        assert len(broadcasts) == len(model.items) <= 8
+        assert len(broadcasts) == backlog.queued == len(model.items) <= 8
+        assert backlog.unsent == len(broadcasts.unsent_keys())
         assert finished == model.finished
 
 
@@ -256,7 +258,7 @@ def test_a_discarded_broadcast_is_finished_and_never_sent():
 
 def test_token_is_reported_once_at_the_known_threshold_and_sending_continues():
     finished = []
-    queue = BroadcastQueue(10, 100, finished)
+    queue = BroadcastQueue(10, 100, finished, Backlog())
     queue.enqueue(b"news", token=7)
     reported = []
     while queue.take(100, 5, known=3):

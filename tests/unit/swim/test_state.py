@@ -1134,3 +1134,12 @@ def test_an_upgraded_member_no_longer_restricts_the_protocol_version():
     rig.receive(alive("n1", versions=bytes((1, 2, 2, 2, 5, 5))), alive("n1", 2))
     rig.receive(alive("n2", versions=bytes((1, 5, 5, 2, 5, 5))))
     assert rig.state("n2") is ALIVE
+
+
+def test_adopted_members_join_and_are_counted_but_not_gossiped():
+    rig = make_rig()
+    queued = len(rig.node.queue)
+    rig.node.view.adopt([alive("n1"), alive("n2")], rig.now)
+    assert rig.layer.events == [("joined", "n1"), ("joined", "n2")]
+    assert len(rig.node.queue) == queued
+    assert rig.node.view.versions._counts == make_rig("n1", "n2").node.view.versions._counts
