@@ -2,17 +2,18 @@
 
 import pytest
 
-from gossip.agent.unchecked import NAME_SUFFIX, unchecked_targets, with_unchecked
+from gossip.agent.unchecked import unchecked_targets, with_unchecked
+from gossip.drain.name_suffixes import PENDING_SUFFIX, UNCHECKED_SUFFIX
 from tests.integration.agent.docker.fake_engine import FakeEngine, serving
 from tests.integration.agent.harness import running
 from tests.support.waiting import eventually_async
 
 
-@pytest.fixture
-def engine(tmp_path):
+@pytest.fixture(params=[UNCHECKED_SUFFIX, PENDING_SUFFIX])
+def engine(tmp_path, request):
     engine = FakeEngine(tmp_path / "d")
     engine.add("old", 8000)
-    engine.add("new", 8001)["Name"] += NAME_SUFFIX
+    engine.add("new", 8001)["Name"] += request.param
     return engine
 
 

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from gossip.agent import unchecked
+from gossip.drain.name_suffixes import PENDING_SUFFIX
 from tests.integration.agent.harness import join, running
 from tests.integration.lb.run_harness import balancing
 from tests.support.agents import OURS
@@ -58,8 +59,9 @@ async def wait_for_rotation(scene, *expected: str) -> None:
             assert {name.server for name, each in servers.items() if each.is_usable} == set(expected)
 
 
-async def test_container_whose_name_only_resembles_the_suffix_is_not_held():
-    async with container("shop-unchecked", 8000) as agent:
+@pytest.mark.parametrize("name", ["shop-unchecked", f"shop{PENDING_SUFFIX}"])
+async def test_container_without_the_unchecked_suffix_is_not_held(name):
+    async with container(name, 8000) as agent:
         assert agent.driver.node.tags == {"svc.web": "8000"}
 
 
