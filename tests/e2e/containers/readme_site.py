@@ -8,6 +8,7 @@ from pathlib import Path
 
 from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
+from tests.e2e.containers.visitors import Visitors
 from tests.e2e.https.manual import blocks
 from tests.support.certificates import ROOT_CA
 from tests.support.waiting import eventually
@@ -30,14 +31,21 @@ def build_django(images: Images) -> str:
     )
 
 
-def write_site(folder: Path, before: str, after: str) -> None:
-    """Save the README's files, and link the clone next to `folder`. The texts are Dockerfile lines."""
+def write_site(folder: Path, before: str, after: str, clone: Path = ROOT) -> None:
+    """Save the README's files, and link `clone` next to `folder`. The texts are Dockerfile lines."""
+    agent_lines, compose_file, settings, _ = blocks(f"{clone}/README.md", "Start the site")
     (folder / "lb").mkdir(parents=True)
-    (folder / "lb/lb.toml").write_text(SETTINGS)
-    (folder / "compose.yaml").write_text(COMPOSE_FILE)
-    (folder / "Dockerfile").write_text(f"{before}\n{AGENT_LINES}{after}\n")
+    (folder / "lb/lb.toml").write_text(settings)
+    (folder / "compose.yaml").write_text(compose_file)
+    (folder / "Dockerfile").write_text(f"{before}\n{agent_lines}{after}\n")
     if not folder.with_name("gossip").exists():
-        folder.with_name("gossip").symlink_to(ROOT)
+        folder.with_name("gossip").symlink_to(clone)
+
+
+def write_django_shop(folder: Path, base_image: str, clone: Path = ROOT) -> None:
+    """Save the README's site with release 1 of the Django shop. `build_django` builds the base image."""
+    write_site(folder, f"FROM {base_image}", DJANGO_LINES, clone)
+    (folder / "release").write_text("1")
 
 
 def write_plain_shop(folder: Path) -> None:
@@ -68,13 +76,15 @@ class Reader:
     """Runs the site in `folder` on this machine's Docker daemon.
 
     Only the images' names differ from the manual. The network is internal, so requests go to the load
-    balancer's container instead of a published port.
+    balancer's container instead of a published port. For the `clone` of another version, the caller builds
+    the `images`.
     """
 
-    def __init__(self, site: ComposeSite, images: Images, folder: Path) -> None:
-        self.site, self.images, self.folder = site, images, folder
+    def __init__(self, site: ComposeSite, images: Images, folder: Path, clone: Path = ROOT) -> None:
+        self.site, self.images, self.folder, self.clone = site, images, folder, clone
         self.env = site.environment | {"COMPOSE_PROJECT_NAME": site.name}
-        build_agent(images)
+        if clone == ROOT:
+            build_agent(images)
 
     def adapted(self, text: str) -> str:
         prefix = self.images.prefix
@@ -84,14 +94,15 @@ class Reader:
         text = re.sub(r" +ports: .*\n", "", text).replace(
             "{context: .,", f"{{context: ., network: {network},"
         )
-        return text.replace("sudo ", "").replace("~/gossip", str(ROOT))
+        return text.replace("sudo ", "").replace("~/gossip", str(self.clone))
 
     def start(self, replicas: int, networks: str = "{default: {internal: true}}") -> None:
         for file in (self.folder / "Dockerfile", self.folder / "compose.yaml"):
             file.write_text(self.adapted(file.read_text()))
         self.edit("compose.yaml", "replicas: 3", f"replicas: {replicas}")
         self.append("compose.yaml", f"networks: {networks}\n")
-        self.type(START.removeprefix("~/gossip/images/build"))  # which the fixture `images` has run
+        *_, start = blocks(f"{self.clone}/README.md", "Start the site")
+        self.type(start.removeprefix("~/gossip/images/build"))  # which the fixture `images` has run
         self.wait_for_servers(replicas)
 
     def wait_for_servers(self, count: int, backend: str = "web") -> None:
@@ -116,3 +127,27 @@ class Reader:
         file = self.folder / path
         assert old in file.read_text()
         file.write_text(file.read_text().replace(old, new))
+
+
+class Shop(Reader):
+    """Runs the site of `write_django_shop`, and deploys it with the README's commands."""
+
+    def __init__(self, site: ComposeSite, images: Images, folder: Path, clone: Path = ROOT) -> None:
+        super().__init__(site, images, folder, clone)
+        deploy = blocks(f"{clone}/README.md", "Deploy a release")[0]
+        self.build_command, self.update_command = deploy.splitlines()
+
+    @property
+    def release(self) -> str:
+        """The release that was built last."""
+        return (self.folder / "release").read_text()
+
+    def build(self, release: str) -> None:
+        (self.folder / "release").write_text(release)
+        self.type(self.build_command)
+
+    def update(self, flags: str = "") -> None:
+        self.type(f"{self.update_command} {flags}")
+
+    def visitors(self, **options) -> Visitors:
+        return Visitors(self.site.address(), **options)

@@ -11,11 +11,10 @@ from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.readme_site import (
     AGENT_LINES,
     COMPOSE_FILE,
-    DJANGO_LINES,
     SETTINGS,
     add_https,
     build_django,
-    write_site,
+    write_django_shop,
 )
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.site import is_served_by, names
@@ -37,8 +36,7 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
     (build, start), deploy, _, (reload,) = blocks_of(README, "Put your application behind HAProxy")
     assert build == "~/gossip/images/build"  # which the fixture `images` has run
     project = tmp_path / "shop"
-    write_site(project, "FROM gossip-django", DJANGO_LINES)
-    (project / "release").write_text("1")
+    write_django_shop(project, "gossip-django")
     with docker_hosts(1) as rig:
         (host,) = rig.hosts
         host.load(build_django(images), build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
@@ -67,7 +65,7 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
         with rig.on_switch(), Visitors((host.address, 80)) as visitors:
             typed(*deploy)
         show(f"deploy: {visitors}")
-        assert (visitors.failures, visitors.latest_releases) == ({}, {"2"})
+        assert (visitors.failures, visitors.broken_pages, visitors.latest_releases) == ({}, 0, {"2"})
         assert len(re.findall(r"container shop-web-\d\n", typed(f"{commands[-1]} || true"))) == 3
 
         with authority_on(rig, tmp_path / "pebble") as authority:

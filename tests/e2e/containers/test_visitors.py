@@ -3,47 +3,35 @@
 import os
 import signal
 from collections.abc import Iterator
+from itertools import groupby
 
 import pytest
 
 from tests.e2e.containers.engine import EngineError
 from tests.e2e.containers.readme_site import (
     COMPOSE_PAGE,
-    DEPLOY,
-    DJANGO_LINES,
-    Reader,
+    Shop,
     apply_diff,
     build_django,
-    write_site,
+    write_django_shop,
 )
 from tests.e2e.containers.site import names
-from tests.e2e.containers.visitors import Visitors
 from tests.e2e.https.manual import blocks
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(900)]
 
-BUILD, UPDATE = DEPLOY.splitlines()
+(RELOAD,) = blocks(COMPOSE_PAGE, "Reload the settings")
 INSTANT_500 = """ENTRYPOINT ["gossip", "run", "--", "perl", "-MIO::Socket", "-e", \\
 "$SIG{PIPE} = 'IGNORE'; $s = IO::Socket::INET->new(Listen => 99, LocalPort => 8000); \\
 while ($c = $s->accept) { sysread $c, $_, 9999; print $c qq(HTTP/1.0 500 X\\n\\n); close $c }"]
 """
 
 
-class Shop(Reader):
-    def build(self, release: str) -> None:
-        (self.folder / "release").write_text(release)
-        self.type(BUILD)
-
-    def visitors(self, **options) -> Visitors:
-        return Visitors(self.site.address(), **options)
-
-
 @pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)], ids=["one", "three"])
 def shop(request, new_site, images, compose_v2, tmp_path_factory) -> Iterator[Shop]:
     folder = tmp_path_factory.mktemp("home") / "shop"
-    write_site(folder, f"FROM {build_django(images)}", DJANGO_LINES)
-    (folder / "release").write_text("1")
+    write_django_shop(folder, build_django(images))
     with new_site() as site:
         site.use_plugin(compose_v2)
         made = Shop(site, images, folder)
@@ -52,17 +40,42 @@ def shop(request, new_site, images, compose_v2, tmp_path_factory) -> Iterator[Sh
         yield made
 
 
+@pytest.fixture
+def cookie(request, shop) -> Iterator[None]:
+    """Give the site the key in the test's parameter, instead of the README's `page_cookie`."""
+    shop.edit("lb/lb.toml", "page_cookie", request.param)
+    shop.type(RELOAD)
+    yield
+    shop.edit("lb/lb.toml", request.param, "page_cookie")
+    shop.type(RELOAD)
+
+
 @pytest.mark.parametrize("release", ["warm-up", *(pytest.param(r, marks=pytest.mark.soak) for r in "21")])
-def test_good_release_or_rollback_fails_no_request(shop, show, release):
+def test_good_release_or_rollback_fails_no_request_and_breaks_no_page(shop, show, release):
     shop.build(release)
     with shop.visitors() as visitors:
-        shop.type(UPDATE)
+        shop.update()
     show(f"{release}: {visitors}")
-    assert not visitors.failures
+    assert (visitors.failures, visitors.broken_pages) == ({}, 0)
     assert visitors.latest_releases == {release}
     updated = names(shop.site)
     shop.type("docker compose up -d")
     assert names(shop.site) == updated
+
+
+@pytest.mark.parametrize("cookie", ["sticky_cookie"], indirect=True)
+@pytest.mark.usefixtures("cookie")
+def test_sticky_visitor_moves_only_when_its_container_is_replaced(shop, show):
+    old = names(shop.site)
+    shop.build("2")
+    with shop.visitors() as visitors:
+        shop.update("--soak 2s")
+    show(f"sticky: {visitors}")
+    assert (visitors.failures, visitors.latest_releases) == ({}, {"2"})
+    for visitor in visitors.all:
+        *left, _ = (name for name, _ in groupby(visit.page.container for visit in visitor.visits))
+        assert sorted(left) == sorted(old.intersection(left))
+        assert sum(visit.is_broken for visit in visitor.visits) <= len(left)
 
 
 @pytest.mark.parametrize(
@@ -73,29 +86,30 @@ def test_release_that_fails_its_check_gets_no_request(shop, show, lines):
     shop.append("Dockerfile", lines)
     shop.build("bad-page")
     shop.edit("Dockerfile", lines, "")
-    # Only requests without a cookie would reach the new container.
     with shop.visitors(uses_cdn=True) as visitors, pytest.raises(EngineError, match="not ready"):
-        shop.type(f"{UPDATE} --wait 12s")
+        shop.update("--wait 12s")
     show(f"failing check: {visitors}")
     assert (visitors.failures, visitors.broken_pages) == ({}, 0)
     assert "bad-page" not in visitors.releases
     assert names(shop.site) == old
 
 
+@pytest.mark.parametrize("cookie", ["page_cookie", "sticky_cookie"], indirect=True)
+@pytest.mark.usefixtures("cookie")
 def test_release_that_fails_only_returning_visitors_stops_beside_an_old_container(shop, show):
     old = names(shop.site)
     shop.build("bad-basket")
     with shop.visitors() as visitors, pytest.raises(EngineError, match="the soak failed"):
-        shop.type(UPDATE)
+        shop.update()
     kept = names(shop.site) & old
     show(f"bad basket: {visitors}, {len(kept)} of {len(old)} old containers left")
     assert kept
-    assert set(visitors.failures) - {"file 404"} == {"basket 500"}  # visitors may return to their container
+    assert set(visitors.failures) == {"basket 500"}
     if kept == old:
         assert "bad-basket" not in visitors.latest_releases
     else:
         shop.build("1")
-        shop.type(f"{UPDATE} --soak 0s")
+        shop.update("--soak 0s")
 
 
 @pytest.mark.parametrize(
@@ -113,16 +127,16 @@ def test_site_serves_after_update_is_killed_and_the_next_update_succeeds(shop, s
     old = names(shop.site)
     shop.build("1")
     with shop.visitors() as visitors:
-        with shop.spawn(UPDATE) as update:
+        with shop.spawn(shop.update_command) as update:
             if line:
                 assert any(line in shown for shown in update.stderr)
             else:
                 eventually(lambda: set(shop.type("docker compose ps -aq web | cut -c -12").split()) - old)
             os.killpg(update.pid, signal.SIGKILL)
-        visitors.wait_for_pages(5)
-        shop.type(f"{UPDATE} --soak 0s")
+        visitors.wait_for_pages(2)
+        shop.update("--soak 0s")
     show(f"killed at {line!r}: {visitors}")
-    assert set(visitors.failures) <= {"file 404"}  # visitors may return to their container
+    assert not visitors.failures
     assert names(shop.site).isdisjoint(old)
     containers = shop.type("docker compose ps -a --format '{{.Name}}' web").split()
     assert [name.count(".") for name in containers] == [0] * len(old)
@@ -134,11 +148,11 @@ def test_no_page_breaks_with_the_recipe_for_static_files(shop, show):
     shop.append("compose.override.yaml", override)
     shop.build("1")
     shop.type(publish)
-    with shop.visitors(count=3) as visitors, shop.visitors(count=3, uses_cdn=True) as without_cookies:
+    with shop.visitors(count=9) as visitors, shop.visitors(count=9, uses_cdn=True) as without_cookies:
         apply_diff(shop.folder / "lb/lb.toml", route)
-        shop.type(*blocks(COMPOSE_PAGE, "Reload the settings"))
+        shop.type(RELOAD)
         shop.build("3")
-        shop.type(publish + UPDATE)
+        shop.type(publish + shop.update_command)
     show(f"static files: {visitors}; without cookies: {without_cookies}")
     for each in (visitors, without_cookies):
         assert (each.failures, each.broken_pages, each.latest_releases) == ({}, 0, {"3"})

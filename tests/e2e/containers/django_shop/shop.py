@@ -10,7 +10,7 @@ from pathlib import Path
 from django.conf import settings
 from django.core.management import call_command
 from django.core.wsgi import get_wsgi_application
-from django.http import HttpResponse
+from django.http import HttpResponse, JsonResponse
 from django.template import RequestContext, Template
 from django.urls import path
 
@@ -19,6 +19,16 @@ WARM_AT = time.monotonic() + (15 if RELEASE == "warm-up" else 0)
 PAGE = """{% load static %}<!DOCTYPE html><link rel="icon" href="data:,">
 <link rel="stylesheet" href="{% static 'site.css' %}"><script src="{% static 'site.js' %}"></script>
 <form method="post" action="/basket">{% csrf_token %}<button>Buy</button></form>"""
+GALLERY = """{% load static %}<!DOCTYPE html><link rel="icon" href="data:,">
+<link rel="stylesheet" href="{% static 'gallery.css' %}"><h1>Gallery</h1><iframe src="/"></iframe>
+<script>function showMore() { return import("{% static 'lazy.js' %}") }</script>"""
+ASSETS = {
+    "site.css": "",
+    "site.js": "",
+    "gallery.css": "@font-face { font-family: shop; src: url(shop.woff2) } h1 { font-family: shop }",
+    "shop.woff2": "",  # a browser finds out only after the download that this is not a font
+    "lazy.js": "",
+}
 
 settings.configure(
     ALLOWED_HOSTS=["localhost", "shop.example.com"],
@@ -42,8 +52,7 @@ settings.configure(
 
 
 def respond(body, *, fails):
-    headers = {"X-Release": RELEASE, "X-Container": socket.gethostname()}
-    return HttpResponse(body, status=500 if fails else 200, headers=headers)
+    return HttpResponse(body, status=500 if fails else 200)
 
 
 def page(request):
@@ -55,11 +64,25 @@ def basket(_request):
     return respond("thank you", fails=RELEASE == "bad-basket")
 
 
-urlpatterns = [path("", page), path("basket", basket)]
-application = get_wsgi_application()
+def gallery(request):
+    return HttpResponse(Template(GALLERY).render(RequestContext(request)))
+
+
+def stock(_request):
+    return JsonResponse({"apples": 3}, headers={"Cache-Control": "public, max-age=600"})
+
+
+urlpatterns = [path("", page), path("basket", basket), path("gallery", gallery), path("stock.json", stock)]
+django = get_wsgi_application()
+
+
+def application(environ, start_response):
+    origin = [("X-Release", RELEASE), ("X-Container", socket.gethostname())]
+    return django(environ, lambda status, headers: start_response(status, [*headers, *origin]))
+
 
 if __name__ == "__main__":
     Path("assets").mkdir()
-    for name in ("site.css", "site.js"):
-        Path("assets", name).write_text(f"/* {RELEASE} */")
+    for name, text in ASSETS.items():
+        Path("assets", name).write_text(f"/* {RELEASE} */{text}")
     call_command("collectstatic", interactive=False)
