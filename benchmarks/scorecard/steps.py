@@ -1,0 +1,136 @@
+"""What the operator does in each step."""
+
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from benchmarks.scorecard.audience import Audience
+from benchmarks.scorecard.cache import shared_cache
+from benchmarks.scorecard.figures import CANARY_PERCENT, Figures, Step
+from tests.e2e.containers.engine import EngineError
+from tests.e2e.containers.readme_site import Shop
+
+REPLICAS = 3
+MAX_QUIET_KILLS = 3
+NOTICEABLE_STALL = 2.0
+CANARY_SERVICE = """services:
+  canary:
+    extends: {{file: compose.yaml, service: web}}
+    image: {image}
+    environment: {{GOSSIP_SERVICES: web=8000@{percent}%}}
+    deploy: {{replicas: 1}}
+"""
+
+
+class Plan(NamedTuple):
+    """A step's action, and the site that it starts from."""
+
+    action: Callable[[Shop], Figures]
+    replicas: int = REPLICAS
+    release: str = "1"
+
+
+def run_step(shop: Shop, step: Step) -> Figures:
+    """Prepare the site for `step`, whichever step ran before, and measure the step."""
+    plan = PLANS[step]
+    if shop.release != plan.release:
+        shop.build(plan.release)
+    _up(shop, plan.replicas)
+    return plan.action(shop)
+
+
+def _up(shop: Shop, replicas: int) -> None:
+    shop.type(f"docker compose up -d --scale web={replicas} web")
+    shop.wait_for_servers(replicas)
+
+
+def _scale(replicas: int, shop: Shop) -> Figures:
+    with Audience(shop).browsing() as audience:
+        _up(shop, replicas)
+        audience.watch_shares()
+    return audience.figures()
+
+
+def _restart(command: str, shop: Shop) -> Figures:
+    with Audience(shop).browsing() as audience:
+        shop.type(command)
+        shop.wait_for_servers(REPLICAS)
+        audience.watch_shares()
+    return audience.figures()
+
+
+def _kill(shop: Shop) -> Figures:
+    with Audience(shop).browsing() as audience:
+        audience.one_tab.wait_for_pages(1)
+        shop.site.containers("web")[0].kill()
+        audience.watch_shares()
+    return audience.figures()
+
+
+def _quiet_kill(shop: Shop) -> Figures:
+    """Kill a container while all visitors read, so that no request finds its port closed."""
+    for _ in range(MAX_QUIET_KILLS):
+        audience = Audience(shop)
+        audience.one_tab.click()
+        shop.site.containers("web")[0].kill()
+        audience.one_tab.click()
+        figures = audience.figures()
+        if figures.stall > NOTICEABLE_STALL or figures.failures:
+            break
+        # By chance, a health check has found the closed port before the container's address vanished.
+        _up(shop, REPLICAS)
+    return figures
+
+
+def _canary(shop: Shop) -> Figures:
+    shop.build("2")
+    shop.append("canary.yaml", CANARY_SERVICE.format(image=f"{shop.site.name}-web", percent=CANARY_PERCENT))
+    compose = "docker compose -f compose.yaml -f canary.yaml"
+    with Audience(shop).browsing() as audience:
+        shop.type(f"{compose} up -d canary")
+        shop.wait_for_servers(REPLICAS + 1)
+        audience.watch_shares()
+        canary = shop.site.container("canary")
+        shop.type(f"{compose} rm -sf canary")
+    return replace(audience.figures(), canary_share=audience.share_of(canary.id))
+
+
+def _update(release: str, shop: Shop) -> Figures:
+    shop.build(release)
+    with Audience(shop).browsing() as audience:
+        started = time.monotonic()
+        is_stopped = not _passes_soak(shop)
+        seconds = time.monotonic() - started
+        if len(shop.site.containers("web")) > 1:
+            audience.watch_shares()
+    return replace(audience.figures(), update_seconds=seconds, is_update_stopped=is_stopped)
+
+
+def _passes_soak(shop: Shop) -> bool:
+    try:
+        shop.update()
+    except EngineError as error:
+        if "the soak failed" in str(error):
+            return False
+        raise
+    return True
+
+
+PLANS = {
+    Step.CACHE: Plan(shared_cache),
+    Step.SCALE_UP: Plan(partial(_scale, 2 * REPLICAS)),
+    Step.SCALE_DOWN: Plan(partial(_scale, REPLICAS), replicas=2 * REPLICAS),
+    Step.RESTART: Plan(partial(_restart, "docker compose restart web")),
+    Step.RECREATE: Plan(partial(_restart, "docker compose up -d --force-recreate web")),
+    Step.KILL: Plan(_kill),
+    Step.QUIET_KILL: Plan(_quiet_kill),
+    Step.CANARY: Plan(_canary),
+    Step.UPDATE: Plan(partial(_update, "2")),
+    Step.ROLLBACK: Plan(partial(_update, "1"), release="2"),
+    Step.BAD_RELEASE: Plan(partial(_update, "bad-basket")),
+    Step.UPDATE_ONE: Plan(partial(_update, "2"), replicas=1),
+    Step.ROLLBACK_ONE: Plan(partial(_update, "1"), replicas=1, release="2"),
+}
