@@ -1,9 +1,12 @@
 # The benchmarks. The Makefile includes this file.
 
-.PHONY: bench bench-guard bench-data-path matrix scorecard papers mutants
+.PHONY: bench converge bench-guard bench-data-path matrix scorecard papers mutants
 
-bench bench-guard: $(VENV)/ready peers
+bench converge bench-guard: $(VENV)/ready peers
 bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (30 min, idle machine)
+	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
+
+converge:  ## convergence of real agents beside Serf and the simulator, into build/ (3 min, ARGS="--agents 32")
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
 bench-guard:  ## fail if a time or a cost is worse than the last release's (3 min, idle machine)
