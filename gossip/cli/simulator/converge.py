@@ -46,7 +46,7 @@ def converge_command(load_experiment: Callable[[], type[Experiment]], descriptio
     @_option("--loss", metavar="SHARE", default="0%", help="Packet loss, such as 5% or 0.05.")
     @_option("--latency", metavar="DURATION", default="0.2ms", help="Shortest one-way latency.")
     @_option("--profile", type=click.Choice(["lan", "wan", "local"]), default="lan", help="Timing profile.")
-    @_option("--runs", type=click.IntRange(1, MAX_RUNS), metavar="N", default=5, help="Runs per size.")
+    @_option("--runs", type=click.IntRange(1, MAX_RUNS), metavar="N", default=4, help="Runs per size.")
     @_option("--seed", type=click.IntRange(min=0), metavar="N", default=0, help="Random seed.")
     @_option(
         "--jobs", type=click.IntRange(1, MAX_JOBS), metavar="N", help="Processes, by default one per core."
