@@ -1,6 +1,12 @@
 """Keeps a `ServerRecord` of each server, and picks out the servers whose counters show trouble.
 
 This is the judge's only pass over all servers. The rules read `Backend.troubled`, which is usually empty.
+
+Each poll has two steps:
+
+1. If the servers, the policy's decisions or the rules have changed, match the servers to their records. A
+   server that was replaced or deployed gets a new record, so that it is not judged by its predecessor.
+2. Update each record from HAProxy's view of the server. Skip an idle, healthy server whose view is unchanged.
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -17,7 +23,7 @@ from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import BackendRules
 from lb.policy.traffic.queues import MIN_WAITING, NOTICEABLE_DELAY, Queue
 from lb.policy.traffic.states import Change, Event, History, ServerRecord, State
-from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
+from lb.policy.view import CheckState, ServerName, Servers, Traffic
 
 _UNAVAILABLE = Traffic.DOWN, Traffic.MAINTENANCE
 _NO_RESULT = CheckState.SLOW, CheckState.UNREACHABLE, CheckState.PENDING  # a new worker has no result yet
@@ -42,9 +48,8 @@ class Backend:
         """Return the seconds of unusual delay on most serving servers, or 0 if that is below `minimum`."""
         if not any(each.queue and each.queue.excess >= minimum for each in self.records):
             return 0.0
-        delay = median_low(
-            [each.excess_delay for each in self.serving() if each.name not in ignored] or [0.0]
-        )
+        delays = [each.excess_delay for each in self.serving() if each.name not in ignored]
+        delay = median_low(delays) if delays else 0.0
         return delay if delay >= minimum else 0.0
 
 
@@ -66,7 +71,9 @@ class ServerRecords:
         events: list[Event] = []
         names = list(views)
         if decisions is not self._decisions or rules != self._rules or names != self._names:
-            self._names, self._decisions, self._rules = names, decisions, rules
+            self._names = names
+            self._decisions = decisions
+            self._rules = rules
             events += self._match(views, decisions, now)
         for backend in self.backends.values():
             events += self._read_backend(backend, views, now)
@@ -83,12 +90,14 @@ class ServerRecords:
         for name, view in views.items():
             if name.backend not in self.backends:
                 continue
-            server, record = planned.get(name), previous.get(name)
+            server = planned.get(name)  # None for a server that the operator has configured
+            record = previous.get(name)
             deploys = _started_deploys(server, decisions) if server else frozenset()
-            if record is None or _identity(record.planned) != _identity(server) or deploys - record.deploys:
+            if record is None or _is_replaced(record, server, deploys):
                 record = ServerRecord(name, view, self._rates.total(name), deploys=deploys)
             causes = decisions.causes.get(server.key, ()) if server else ()
-            record.planned, record.is_at_rest = server, False
+            record.planned = server
+            record.is_at_rest = False
             record.has_other_cause = any(each.cause is not Cause.EJECTED for each in causes)
             self.records[name] = record
             self.backends[name.backend].records.append(record)
@@ -97,6 +106,7 @@ class ServerRecords:
                 yield record.apply(Change.SUPERSEDED, now)
 
     def _read_backend(self, backend: Backend, views: Servers, now: float) -> Iterator[Event]:
+        """Update the records of `backend`, its totals and its list of troubled servers."""
         attempts = failed = 0
         backend.troubled = []
         for record in backend.records:
@@ -104,50 +114,77 @@ class ServerRecords:
             if view is record.view and record.is_at_rest:
                 record.latest = NO_ATTEMPTS
                 continue
-            self._read(record, view, now)
-            is_out = record.has_other_cause or view.traffic in _UNAVAILABLE or not view.is_http
-            if record.state is State.OUT:
-                if not is_out:
-                    record.history = History(has_joined=backend.served > 0 and not record.deploys)
-                    yield record.apply(Change.ENTERS, now)
-            elif is_out and record.state is not State.HUNG:
-                yield record.apply(Change.SUPERSEDED, now)
+            record.view = view
+            self._read_counters(record)
+            _read_check(record, now)
+            if record.queue is not None or record.waiting >= MIN_WAITING:
+                _update_queue(record, now)
+            if event := _follow_rotation(record, backend, now):
+                yield event
             if record.latest.total and record.is_serving:
                 attempts += record.latest.total
                 failed += record.latest.failed
-            is_troubled = record.is_troubled
-            record.is_at_rest = not (is_troubled or record.queue or view.requests)
-            if is_troubled:
+            if record.is_troubled:
                 backend.troubled.append(record)
+                record.is_at_rest = False
+            else:  # open requests and queues age even if the view stays the same
+                record.is_at_rest = view.requests == 0 and record.queue is None
         backend.latest = Attempts(attempts, failed)
         backend.served += attempts - failed
 
-    def _read(self, record: ServerRecord, view: ServerView, now: float) -> None:
-        total = self._rates.total(record.name)
+    def _read_counters(self, record: ServerRecord) -> None:
+        """Record the server's attempts since the previous poll, and its waiting requests."""
+        before, after = record.total, self._rates.total(record.name)
         # The counts start again if the server was deleted and added between two polls.
-        if total is record.total or total.total < record.total.total:
+        if after is before or after.total < before.total:
             record.latest = NO_ATTEMPTS
         else:
-            record.latest = (total - record.total).attempts
-        record.view, record.total = view, total
-        record.waiting = self._rates.waiting(record.name) if view.requests else 0
+            record.latest = (after - before).attempts
+        record.total = after
+        record.waiting = self._rates.waiting(record.name) if record.view.requests else 0
         record.history.served += record.latest.total - record.latest.failed
-        if view.check.state not in _NO_RESULT:
-            record.has_passed_check = view.check.state is CheckState.PASSED
-            record.unreachable_since = inf
-        elif view.check.state is CheckState.UNREACHABLE:
-            record.unreachable_since = min(record.unreachable_since, now)
-        if record.queue is None and record.waiting < MIN_WAITING:
-            return
-        queue = record.queue or Queue(now)
-        queue.update(record.waiting, record.latest, now)
-        if queue.excess > NOTICEABLE_DELAY:
-            record.queued_at = now
-        record.queue = None if queue.is_unused(now) else queue
+
+
+def _read_check(record: ServerRecord, now: float) -> None:
+    """Record the result of the server's health check, or since when its checks cannot connect."""
+    state = record.view.check.state
+    if state not in _NO_RESULT:
+        record.has_passed_check = state is CheckState.PASSED
+        record.unreachable_since = inf
+    elif state is CheckState.UNREACHABLE:
+        record.unreachable_since = min(record.unreachable_since, now)
+
+
+def _update_queue(record: ServerRecord, now: float) -> None:
+    """Estimate how long the server's requests wait. Drop the estimate once its queue is unused."""
+    queue = record.queue or Queue(now)
+    queue.update(record.waiting, record.latest, now)
+    if queue.excess > NOTICEABLE_DELAY:
+        record.queued_at = now
+    record.queue = None if queue.is_unused(now) else queue
+
+
+def _follow_rotation(record: ServerRecord, backend: Backend, now: float) -> Event | None:
+    """Apply and return the server's transition to or from `State.OUT`, in which no rule judges it."""
+    belongs_out = record.has_other_cause or record.view.traffic in _UNAVAILABLE or not record.view.is_http
+    if belongs_out:
+        if record.state in (State.OUT, State.HUNG):  # only `lb.policy.traffic.hung` ends a hang
+            return None
+        return record.apply(Change.SUPERSEDED, now)
+    if record.state is State.OUT:
+        record.history = History(has_joined=backend.served > 0 and not record.deploys)
+        return record.apply(Change.ENTERS, now)
+    return None
+
+
+def _is_replaced(record: ServerRecord, server: Server | None, deploys: frozenset[str]) -> bool:
+    """Return whether `record` describes another server, or the time before one of `deploys`."""
+    has_new_deploy = not deploys.issubset(record.deploys)
+    return has_new_deploy or _identity(record.planned) != _identity(server)
 
 
 def _identity(server: Server | None) -> object:
-    return server and (server.key, server.host, server.port)
+    return None if server is None else (server.key, server.host, server.port)
 
 
 def _started_deploys(server: Server, decisions: PolicySnapshot) -> frozenset[str]:
