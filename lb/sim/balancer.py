@@ -41,13 +41,13 @@ from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.traffic.states import State
 from lb.policy.updates import BalancerUpdates, Drain
-from lb.queries.open_queries import DrainQueries
+from lb.queries.open_queries import SLOW_INTERVAL, DrainQueries
 from lb.sim.availability import AvailabilityCheck, Expectation
 from lb.sim.change_invariants import check_step
 from lb.sim.clients import Clients
 from lb.sim.haproxy import SimulatedHAProxy
 from lb.sim.history import MemberProcess, SwapHistory
-from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, WAIT_FOR_SERVER, is_container_host
+from lb.sim.roles import CONTAINER_POOLS, POOL, POOLS, SHUTDOWN_SESSIONS, WAIT_FOR_SERVER, is_container_host
 from lb.sim.routing import RoutingCheck
 from lb.sim.servers import ServerProcess, Servers
 from lb.sim.traffic_monitor import IDLE_INTERVAL, TrafficMonitor
@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from lb.policy.decision import PlanStep
     from lb.policy.health import HealthByServer
     from lb.policy.plan import MappedName, Rejection, Server
-    from lb.policy.snapshot import Policy
     from lb.policy.traffic.states import Event
     from lb.queries.open_queries import PendingResponse
     from lb.sim.haproxy import SimulatedRequest
@@ -127,7 +126,11 @@ class SimulatedBalancer:
         schedule = cluster.schedule
         wait = parse_duration(host.tags.get(WAIT_FOR_SERVER, "0s"))
         self._plan_config = replace(PLAN, waits=dict.fromkeys(PLAN.backends, wait)) if wait else PLAN
-        self._traits = BackendTraits(has_sessions=TAG in host.tags, requests_wait=wait > 0)
+        self._traits = BackendTraits(
+            has_sessions=TAG in host.tags,
+            requests_wait=wait > 0,
+            may_abort_requests=SHUTDOWN_SESSIONS in host.tags,
+        )
         connect = partial(servers.connect, host)
         self.haproxy = SimulatedHAProxy(
             schedule, Random(f"haproxy/{seed}"), connect, wait, has_sessions=self._traits.has_sessions
@@ -158,7 +161,9 @@ class SimulatedBalancer:
         monitor = TrafficMonitor(
             self._cluster, host, self.reconciler, self.haproxy, self._note_ejection, self.wake_soon
         )
-        self._responder = SimulatedResponder(self._cluster, host, self.reconciler, monitor, self._respond)
+        self._responder = SimulatedResponder(
+            self._cluster, host, self.reconciler, monitor, self._respond, self.wake_soon
+        )
         self._routing.interrupt(self._cluster.now)
         self._wake_at = inf
         self.wake_soon()
@@ -359,6 +364,10 @@ class SimulatedBalancer:
             return False
         return (process.backend, *address) not in _advertised(member.address.host, tuple(member.tags.items()))
 
+    def _is_outdated(self, process: ServerProcess) -> bool:
+        draining = self.reconciler.draining if self.reconciler else {}
+        return draining.get((process.owner, process.backend, "")) is Cause.OUTDATED
+
     def _expectation(self, address: SocketAddress, process: ServerProcess) -> Expectation:
         host = self._host
         member = (
@@ -369,7 +378,8 @@ class SimulatedBalancer:
         if member is not None and member.status is MemberStatus.ALIVE:
             advertised = _advertised(member.address.host, tuple(member.tags.items()))
             if (process.backend, *address) in advertised:
-                return Expectation.UNWANTED if process.owner in self.drained else Expectation.WANTED
+                is_drained = process.owner in self.drained or self._is_outdated(process)
+                return Expectation.UNWANTED if is_drained else Expectation.WANTED
         return (
             Expectation.UNWANTED if self.haproxy.has_server(process.backend, address) else Expectation.UNKNOWN
         )
@@ -410,21 +420,25 @@ class SimulatedResponder:
     """Answers the queries that reach the load balancer on `host`, until its process stops.
 
     `on_leave` gets each response to a leave, because the simulator sends those queries past the network.
+    `on_exclusion` is called when the policy has new causes.
     """
 
     def __init__(
         self,
         cluster: Cluster,
         host: Host,
-        policy: Policy,
+        policy: Reconciler,
         monitor: TrafficMonitor,
         on_leave: Callable[[PendingResponse], None],
+        on_exclusion: Callable[[], None],
     ) -> None:
         self._cluster = cluster
         self._host = host
         self._node = host.node
         self._monitor = monitor
         self._on_leave = on_leave
+        self._on_exclusion = on_exclusion
+        self._policy = policy
         self._queries = DrainQueries(policy, monitor.error_rates, monitor.now, monitor.history)
         policy.on_member.append(self._queries.observe)
         self._is_polling = False
@@ -445,10 +459,10 @@ class SimulatedResponder:
 
     def _poll(self) -> None:
         host, node = self._host, self._host.node
-        self._is_polling = not self._queries.is_empty
-        if node is None or node is not self._node or not self._is_polling:
+        if node is None or node is not self._node:
             return
-        if host.stall is PauseMode.NONE:
+        has_queries = not self._queries.is_empty
+        if has_queries and host.stall is PauseMode.NONE:
             for response in self._queries.respond(self._monitor.read(), self._monitor.now):
                 if response.leave is not None:
                     self._on_leave(response)
@@ -457,6 +471,10 @@ class SimulatedResponder:
                     with suppress(LocalProtocolError):  # this query has timed out
                         node.respond(query, response.payload, host.local_time(self._cluster.now))
                 self._cluster.driver.flush(host)
-        self._cluster.schedule.at(
-            self._cluster.now + self._queries.poll_interval(self._monitor.now), self._poll
-        )
+        outdated = self._queries.outdated(self._monitor.now)
+        if self._policy.exclude(Cause.OUTDATED, ((key, None) for key in outdated)):
+            self._on_exclusion()
+        self._is_polling = has_queries or bool(outdated)
+        if self._is_polling:
+            interval = self._queries.poll_interval(self._monitor.now) if has_queries else SLOW_INTERVAL
+            self._cluster.schedule.at(self._cluster.now + interval, self._poll)

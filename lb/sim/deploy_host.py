@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from lb.sim.hold_keeper import SimulatedHoldKeeper
     from lb.sim.servers import Servers
 
-    Procedure = Callable[[DeployHost, Options], Coroutine[float, None, DeployOutcome]]
+    Procedure = Callable[[DeployHost, Options], Coroutine[float, None, DeployOutcome | None]]
 
 MAX_BROADCAST_TIME = 0.5
 """The maximum seconds for which a change of tags blocks, while the agent gossips the change."""

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 
 from gossip.deploy.cancel import cancel
 from gossip.deploy.deploy import deploy as run_deploy
-from gossip.deploy.outcome import Options
+from gossip.deploy.outcome import Options, RolloutError
+from gossip.deploy.ready import ready
+from gossip.drain.hold_query import Replacement
 from gossip.drain.holds import Phase, Target
 from gossip.drain.releases import deploy_id
 from gossip.sim.cluster import NO_HOST
@@ -25,6 +27,7 @@ from lb.sim.servers import Release
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from gossip.deploy.host import DeployHost
     from gossip.deploy.outcome import DeployOutcome
     from gossip.serf.effects import Effect
     from gossip.sim.cluster import Cluster
@@ -52,6 +55,13 @@ _INTERRUPTIONS = {
 _NO_COMMAND = DeployCommand(Release.GOOD, 0.0, 0.0)
 
 
+async def _admit(host: DeployHost, options: Options) -> None:
+    try:
+        host.log(f"ready: {(await ready(host, options)).message}")
+    except RolloutError as error:
+        host.log(f"not ready: {error}")
+
+
 class Deploys:
     """All deploys of a run. `started_so_far` has them in the order of their start."""
 
@@ -59,7 +69,7 @@ class Deploys:
         self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer], log: deque[str]
     ) -> None:
         self.started_so_far: list[SimulatedDeploy] = []
-        self._cancels: list[SimulatedDeploy] = []
+        self._others: list[SimulatedDeploy] = []  # ``gossip cancel`` and ``gossip admit``
         self._agents: dict[str, SimulatedHoldKeeper] = {}
         self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
         self._site = Site(cluster, servers, self._agents, log)
@@ -73,7 +83,7 @@ class Deploys:
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Pass the effects of an agent to the deploys on its host."""
-        for process in (*self.started_so_far, *self._cancels):
+        for process in (*self.started_so_far, *self._others):
             if process.name == host.name and process.is_running:
                 process.observe(effects)
 
@@ -93,9 +103,14 @@ class Deploys:
                 for _ in range(int(slots)):
                     self._start_job(jobs, arguments)
             case ["gossip-cancel", name, service]:
-                options = Options(id=f"c{len(self._cancels)}", services=(Target(service),))
-                self._cancels.append(SimulatedDeploy(self._site, name, cancel, options, _NO_COMMAND))
-                self._cancels[-1].resume()
+                options = Options(id=f"c{len(self._others)}", services=(Target(service),))
+                self._others.append(SimulatedDeploy(self._site, name, cancel, options, _NO_COMMAND))
+                self._others[-1].resume()
+            case ["gossip-admit", name, old]:
+                step = Replacement(old=(old,))
+                options = Options(id=f"a{len(self._others)}", soak=SOAK_TIME, replacement=step)
+                self._others.append(SimulatedDeploy(self._site, name, _admit, options, _NO_COMMAND))
+                self._others[-1].resume()
             case ["close-output" | "kill-deploy" | "stop-deploy" as verb, name]:
                 for deploy in self._running_on(name)[:1]:
                     _INTERRUPTIONS[verb](deploy)

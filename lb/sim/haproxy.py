@@ -50,6 +50,8 @@ KEEPALIVE_TIMEOUT = 20.0
 """Seconds after which keepalive probes close a connection to an unresponsive host."""
 DRAIN_DELAY = 0.005
 """Seconds until a drain takes effect."""
+IDLE_POLL_INTERVAL = 1.0
+"""Seconds between checks of whether a server that awaits maintenance has no requests."""
 CHANGE_DELAY = 0.05
 """Seconds until a new server list takes effect through the Runtime API."""
 STOPPED, CUT_OFF, WRONG = "HAProxy was stopped", "502: cut off", "answered by a server of another backend"
@@ -287,7 +289,11 @@ class SimulatedHAProxy:
             return
         names = {server.key: server.full_name for server in self._configured}
         unchanged = {key for key in self._disabled if key not in names or names[key] in states.undecided}
-        self._disabled = frozenset(key for key in names if names[key] in states.maintenance) | unchanged
+        busy = {each.name for each in worker.servers.values() if each.in_flight and not each.is_disabled}
+        if postponed := states.when_idle & busy:
+            self._schedule.at(self._schedule.now + IDLE_POLL_INTERVAL, partial(self._want_again, states))
+        maintenance = states.maintenance - postponed
+        self._disabled = frozenset(key for key in names if names[key] in maintenance) | unchanged
         worker.absent = {name: server for name, server in worker.absent.items() if name in states.kept}
         serving = worker.serving_backends()
         for key, server in worker.servers.items():
@@ -295,6 +301,10 @@ class SimulatedHAProxy:
                 server.begin_maintenance()
             elif server.is_disabled and key not in self._disabled:
                 self._end_maintenance(server, serving)
+
+    def _want_again(self, states: WantedStates) -> None:
+        if states is self._wanted:
+            self._want(states)
 
     def _end_maintenance(self, server: WorkerServer, serving: Collection[str]) -> None:
         must_pass = server.name.backend in serving or server.name in self._wanted.must_pass

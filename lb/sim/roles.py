@@ -28,6 +28,8 @@ WAIT_FOR_SERVER = "wait_for_server"
 """The tag of a load balancer whose requests wait for a server, in all backends. Its value is a duration."""
 PROBES = "probes"
 """The tag of a load balancer that probes the members of failing servers, as a real one does."""
+SHUTDOWN_SESSIONS = "shutdown_sessions"
+"""The tag of a load balancer that must assume that maintenance aborts a server's requests."""
 OUTLIVE_PROBABILITY = 0.3
 """The probability that a server gets the `OUTLIVES` tag."""
 MAX_SERVER_HOSTS = 8

@@ -17,7 +17,7 @@ from gossip.sim.host import PauseMode
 from lb.policy.error_rate import ErrorRates
 from lb.policy.rotation import Cause
 from lb.policy.traffic.hung import POLL_INTERVAL
-from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
+from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import State
 from lb.queries.backend_hosts import Snapshot
@@ -65,7 +65,8 @@ class TrafficMonitor:
         self._on_ejection = on_ejection
         self._on_exclusion = on_exclusion
         self._judge = Judge(self.error_rates)
-        self._rules = dict.fromkeys(policy.config.backends, BackendRules(may_eject=True))
+        affinity = Affinity.SESSION if policy.sticky_backends else Affinity.NONE
+        self._rules = dict.fromkeys(policy.config.backends, BackendRules(may_eject=True, affinity=affinity))
         self._recorded_at = self._judged_at = -inf
         self._poll()
 
