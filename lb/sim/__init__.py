@@ -5,5 +5,5 @@ to a `gossip.sim` cluster, and `generator` creates random scenarios. `availabili
 `change_invariants` check the outcome.
 
 `deploys` runs the real ``gossip deploy`` on a site. `deploy_generator` creates the scenarios for that, and
-`deploy_invariants` checks them. `traffic` models servers that can be overloaded.
+`deploy_invariants` checks them.
 """

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from gossip.serf.config import SerfConfig
 from gossip.sim.cluster import Cluster
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.two_sites import SEPARATION, Separation, TwoSites
 from gossip.swim.config import SwimConfig
 from tests.unit.sim.harness import advance, breaks, until
+from tests.unit.sim.two_sites import SEPARATION, Separation, TwoSites
 
 LAN = SerfConfig(swim=SwimConfig.lan())
 WITHOUT_NAME_CHECKS = SerfConfig(swim=replace(LAN.swim, check_names=False))

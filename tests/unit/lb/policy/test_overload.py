@@ -2,9 +2,9 @@
 
 import pytest
 
+from benchmarks.overload.scenario import Balance, Fault, Host, Scenario, generate
+from benchmarks.overload.world import MAX_LOSS, World, gain
 from lb.policy.traffic.states import Change, State
-from lb.sim.traffic.scenario import Balance, Fault, Host, Scenario, generate
-from lb.sim.traffic.world import MAX_LOSS, World, gain
 
 BROKEN = Host(fault=Fault.ERRORS)
 

@@ -6,6 +6,9 @@ from functools import lru_cache
 from math import inf
 from random import Random
 
+from benchmarks.overload.application import Request
+from benchmarks.overload.proxy import BACKEND, Proxy
+from benchmarks.overload.scenario import Balance, Scenario
 from lb.policy.error_rate import ErrorRates
 from lb.policy.plan import PlanConfig, Registration
 from lb.policy.reconciler import Reconciler
@@ -16,9 +19,6 @@ from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import Event
 from lb.policy.view import ServerName, WorkerView
 from lb.sim.clients import IDEMPOTENT_SHARE
-from lb.sim.traffic.application import Request
-from lb.sim.traffic.proxy import BACKEND, Proxy
-from lb.sim.traffic.scenario import Balance, Scenario
 
 MAX_LOSS = 2.0
 """Percentage points of the requests that clients may lose with the judge, beyond those without it."""

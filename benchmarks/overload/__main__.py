@@ -11,8 +11,8 @@ from statistics import mean, median
 
 from msgspec.structs import replace
 
-from lb.sim.traffic.scenario import Scenario, generate
-from lb.sim.traffic.world import MAX_LOSS, gain
+from benchmarks.overload.scenario import Scenario, generate
+from benchmarks.overload.world import MAX_LOSS, gain
 
 REPEATS = 20
 
@@ -24,7 +24,7 @@ def with_other_requests(seed: int) -> list[Scenario]:
 
 def main() -> int:
     """Run each seed with and without the judge, and print the gains."""
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
     parser.add_argument("--first", type=int, default=0, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1000, help="the number of seeds")
     parser.add_argument("--jobs", type=int, help="the number of processes")

@@ -6,8 +6,8 @@ from math import inf
 
 from msgspec import Struct
 
+from benchmarks.overload.scenario import Fault, Host
 from lb.sim.servers import Outcome
-from lb.sim.traffic.scenario import Fault, Host
 
 LONG_POLL_TIME = 20.0
 

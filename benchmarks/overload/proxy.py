@@ -10,11 +10,11 @@ from itertools import count
 from math import inf
 from operator import attrgetter
 
+from benchmarks.overload.application import Application, Request
+from benchmarks.overload.scenario import Balance, Scenario
 from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, ServerView, Traffic
 from lb.sim.haproxy import CHECK_TIMEOUT, RETRIES
 from lb.sim.servers import Outcome
-from lb.sim.traffic.application import Application, Request
-from lb.sim.traffic.scenario import Balance, Scenario
 from lb.sim.worker_server import DOWNINTER, FALL, FASTINTER, INTER
 
 BACKEND = "web"
