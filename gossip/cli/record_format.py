@@ -34,18 +34,15 @@ INTERNAL_CALLS = (VERBS[EFFECTS], VERBS[NEXT_DEADLINE])
 
 def open_recording(file: Path) -> Recording:
     """Return the recording in `file`. Raise ConfigError if the file is not a valid recording."""
-    data = read_recording(file)
-    try:
-        return decode_recording(data)
-    except RecordingError as error:
-        raise ConfigError(f"cannot read recording {file}: {one_line(str(error))}") from None
+    with reading(file) as recording:
+        return recording
 
 
 @contextmanager
 def reading(file: Path) -> Iterator[Recording]:
     """Yield the recording in `file`. Raise ConfigError if damage is found now or inside the block."""
     try:
-        yield open_recording(file)
+        yield decode_recording(read_recording(file))
     except RecordingError as error:
         raise ConfigError(f"cannot read recording {file}: {one_line(str(error))}") from None
 

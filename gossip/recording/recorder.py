@@ -29,7 +29,7 @@ from gossip.recording.inputs import (
     VERBS,
     plain,
 )
-from gossip.recording.redaction import HIDDEN, USER, redacted, redacted_incoming
+from gossip.recording.redaction import HIDDEN, USER, redacted, redacted_query
 from gossip.recording.state_codec import dump_state
 from gossip.serf.effects import PushPullReceived, QueryAnswered, QueryReceived
 from gossip.swim.effects import MessageRejected, SendPacket
@@ -232,5 +232,5 @@ def _checksum_fields(effect: Effect) -> object:
     if isinstance(effect, QueryAnswered):
         return effect.token, effect.origin, len(effect.payload)
     if isinstance(effect, QueryReceived):
-        effect = QueryReceived(redacted_incoming(effect.query))
+        effect = QueryReceived(redacted_query(effect.query))
     return plain_values(effect)

@@ -12,6 +12,7 @@ lengths are preserved, because they determine which messages share a packet.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -24,6 +25,7 @@ from gossip.wire.serf_codec import decode_serf, decode_serf_gossip, encode_serf
 from gossip.wire.serf_messages import Query, QueryResponse, SerfMessageType
 
 USER = bytes((MessageType.USER,))
+_Query = TypeVar("_Query", QueryRequest, IncomingQuery)
 
 
 def redacted(part: bytes) -> bytes:
@@ -38,7 +40,7 @@ def redacted_payload(payload: bytes) -> bytes:
         return payload
     try:
         if kind == SerfMessageType.QUERY:
-            return _redacted_query(payload)
+            return _redacted_encoded_query(payload)
         decode_serf(payload)
     except RemoteProtocolError:
         return payload[:1]  # keep only the type byte, so that the message is still malformed on replay
@@ -49,13 +51,8 @@ def redacted_payload(payload: bytes) -> bytes:
     return payload[:1]
 
 
-def redacted_request(request: QueryRequest) -> QueryRequest:
-    """Return an outgoing query with any keys removed."""
-    return replace(request, payload=_zeroed(request.payload)) if _may_hold_key(request.name) else request
-
-
-def redacted_incoming(query: IncomingQuery) -> IncomingQuery:
-    """Return a received query with any keys removed."""
+def redacted_query(query: _Query) -> _Query:
+    """Return an outgoing or received query with any keys removed."""
     return replace(query, payload=_zeroed(query.payload)) if _may_hold_key(query.name) else query
 
 
@@ -69,8 +66,8 @@ def _zeroed(payload: bytes) -> bytes:
 
 HIDDEN: dict[str, dict[str, Callable[..., object]]] = {
     "receive_user_message": {"payload": redacted_payload},
-    "query": {"request": redacted_request},
-    "respond": {"query": redacted_incoming, "payload": _zeroed},
+    "query": {"request": redacted_query},
+    "respond": {"query": redacted_query, "payload": _zeroed},
 }
 """The redaction function for each argument that may contain a key, by method name and argument name."""
 
@@ -92,7 +89,7 @@ def _redacted_relay(payload: bytes) -> bytes:
     return payload[:1] + encoded
 
 
-def _redacted_query(payload: bytes) -> bytes:
+def _redacted_encoded_query(payload: bytes) -> bytes:
     query = decode_serf_gossip(payload)
     assert isinstance(query, Query)
     if not _may_hold_key(query.name) or not query.payload:

@@ -41,7 +41,7 @@ from gossip.recording.framing import (
     plain_scalar,
     unpack_rows,
 )
-from gossip.recording.redaction import redacted, redacted_incoming
+from gossip.recording.redaction import redacted, redacted_query
 from gossip.serf.answers import Answers
 from gossip.serf.anti_entropy import AntiEntropy
 from gossip.serf.balancer_search import BalancerSearch, SearchDue
@@ -304,7 +304,7 @@ def _redacted_value(value: Struct) -> Struct:
     if isinstance(value, MessageRejected):
         return replace(value, reason="")  # the reason may quote redacted bytes
     if isinstance(value, IncomingQuery):
-        return redacted_incoming(value)
+        return redacted_query(value)
     if isinstance(value, QueryAnswered):
         return replace(value, payload=bytes(len(value.payload)))
     return value

@@ -11,7 +11,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import Cluster
@@ -202,8 +201,3 @@ class ScenarioRun:
 
 def _is_active(host: Host) -> bool:
     return host.node is not None and host.node.status is MemberStatus.ALIVE
-
-
-def with_seed(scenario: Scenario, seed: int) -> Scenario:
-    """Return a copy of `scenario` with a different seed."""
-    return replace(scenario, seed=seed)

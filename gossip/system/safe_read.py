@@ -55,6 +55,14 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
     return content
 
 
+def read_or_empty(path: Path, limit: int = MAX_FILE_BYTES) -> bytes:
+    """Return the content of the file at `path`, or no bytes if `read_bounded` rejects the file."""
+    try:
+        return read_bounded(path, "the file", limit)
+    except ConfigError:
+        return b""
+
+
 def read_text(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> str:
     """Return the text of the file at `path`. Raise as `read_bounded` does, or if the file is not text."""
     try:

@@ -13,9 +13,8 @@ from pathlib import Path
 
 import msgspec
 
-from gossip.errors import ConfigError
 from gossip.system.atomic_file import replace_file
-from gossip.system.safe_read import read_bounded
+from gossip.system.safe_read import read_or_empty
 from lb.certificates.automatic.storage import STORAGE_NAME
 from lb.certificates.pairing import pair_up
 from lb.certificates.pem import KeyPair
@@ -53,7 +52,7 @@ class Copies:
 
     def has(self, pair: KeyPair) -> bool:
         """Return whether the combined file of `pair` exists and is intact."""
-        return _read(self.describe(pair).path) == pair.pem
+        return read_or_empty(self.describe(pair).path) == pair.pem
 
     def add(self, pair: KeyPair) -> None:
         """Write the combined file of `pair`, unless it is intact. Raise OSError if that fails."""
@@ -63,7 +62,7 @@ class Copies:
     def temporary(self, hosts: tuple[str, ...]) -> Certificate:
         """Return the temporary certificate for `hosts`. Raise OSError if its file cannot be created."""
         path = self.directory / TEMPORARY_NAME
-        pair = pair_up({path: _read(path)}).pairs.get(path)
+        pair = pair_up({path: read_or_empty(path)}).pairs.get(path)
         if pair is None:
             pair = new_temporary_pair()
             self._write(path, pair.pem)
@@ -72,14 +71,16 @@ class Copies:
     def load(self, name: str) -> KeyPair | None:
         """Return the content of the combined file `name`, or None if the file is missing or damaged."""
         path = self.directory / name
-        content = _read(path)
+        content = read_or_empty(path)
         is_intact = name == f"{hashlib.sha256(content).hexdigest()[:32]}.pem"
         return pair_up({path: content}).pairs.get(path) if is_intact else None
 
     def load_index(self) -> Iterator[tuple[str, Origin, KeyPair]]:
         """Yield the source, the origin and the content of each file in the index. Skip damaged ones."""
         try:
-            index = msgspec.json.decode(_read(self.directory / INDEX_NAME), type=list[tuple[bytes, str]])
+            index = msgspec.json.decode(
+                read_or_empty(self.directory / INDEX_NAME), type=list[tuple[bytes, str]]
+            )
         except (msgspec.MsgspecError, ValueError):
             return
         for source, name in index:
@@ -102,7 +103,7 @@ class Copies:
         """
         # Paths are stored as bytes, because a file name need not be UTF-8.
         index = msgspec.json.encode([(os.fsencode(each.source), each.path.name) for each in served])
-        if index == (_read(self.directory / INDEX_NAME) or b"[]"):
+        if index == (read_or_empty(self.directory / INDEX_NAME) or b"[]"):
             return
         self._write(self.directory / INDEX_NAME, index)
         in_use = {certificate.path for certificate in served}
@@ -121,10 +122,3 @@ class Copies:
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.directory.chmod(0o700)
         replace_file(path, content, prefix=".new.", durable=True)
-
-
-def _read(path: Path) -> bytes:
-    try:
-        return read_bounded(path, "the file")
-    except ConfigError:
-        return b""

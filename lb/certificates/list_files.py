@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
 from gossip.system.atomic_file import replace_file
-from gossip.system.safe_read import read_bounded
+from gossip.system.safe_read import read_or_empty
 from lb.certificates.crt_list import format_crt_list, parse_crt_list
 from lb.certificates.published import Certificate
 
@@ -32,10 +32,7 @@ def list_named_by(config: bytes | None) -> str:
 
 def read_config(path: Path) -> bytes:
     """Return the HAProxy configuration in `path`, or nothing if the file cannot be read."""
-    try:
-        return read_bounded(path, "the configuration", MAX_FILE_BYTES)
-    except ConfigError:
-        return b""
+    return read_or_empty(path, MAX_FILE_BYTES)
 
 
 class ListFiles:
@@ -57,10 +54,7 @@ class ListFiles:
 
     def read(self, name: str) -> dict[Path, tuple[str, ...]]:
         """Return the entries of the list `name`, or none if the list cannot be read."""
-        try:
-            return parse_crt_list(read_bounded(self._directory / name, "the crt-list", MAX_FILE_BYTES))
-        except ConfigError:
-            return {}
+        return parse_crt_list(read_or_empty(self._directory / name, MAX_FILE_BYTES))
 
     def write(self, certificates: Iterable[Certificate]) -> Path:
         """Return the path of a list that serves `certificates`. Raise `ConfigError` if it is unwritable."""

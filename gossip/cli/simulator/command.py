@@ -130,13 +130,14 @@ def run_options(command: Callable[..., None]) -> Callable[..., None]:
 @run_options
 def run(plugins: Plugins, *, scenario: Path, seed: int | None, options: RunOptions) -> None:
     """Run the scenario in a TOML file."""
-    from gossip.sim.run import with_seed
+    from msgspec.structs import replace
+
     from gossip.sim.scenario import read_scenario
     from gossip.system.safe_read import read_text
 
     chosen = read_scenario(read_text(scenario, "scenario"), str(scenario))
     if seed is not None:
-        chosen = with_seed(chosen, seed)
+        chosen = replace(chosen, seed=seed)
     _run_and_print(_assign_roles(chosen, plugins), plugins, options)
 
 

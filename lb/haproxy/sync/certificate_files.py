@@ -22,7 +22,7 @@ import trio
 from msgspec import Struct
 
 from gossip.errors import ConfigError
-from gossip.system.safe_read import read_bounded
+from gossip.system.safe_read import read_or_empty
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.bind import Variables, expand_variables, variables_after
 from lb.haproxy.config.includes import FileSet, IncludedFile, read_file_set
@@ -193,7 +193,7 @@ class CertificateFiles:
         """
         for path in _stamps(self._paths()):
             # HAProxy accepts a file whose chain is cut off, and clients would then reject the certificate.
-            if is_truncated(_read(path) or b""):
+            if is_truncated(read_or_empty(path)):
                 return f"{path} is incomplete"
         try:
             self._file.validate(content)
@@ -262,7 +262,7 @@ def _paths(reference: CertificateReference) -> Iterator[Path]:
     certificates = [reference.path]
     if reference.list_base is not None:
         yield reference.path
-        certificates = list_entries(_read(reference.path) or b"", reference.list_base)
+        certificates = list_entries(read_or_empty(reference.path), reference.list_base)
     for certificate in certificates:
         yield from companions(certificate)
         with suppress(OSError, ValueError):  # usually: not a directory
@@ -271,19 +271,12 @@ def _paths(reference: CertificateReference) -> Iterator[Path]:
                     yield path
 
 
-def _read(path: Path) -> bytes | None:
-    try:
-        return read_bounded(path, "the certificate file")
-    except ConfigError:
-        return None
-
-
 def _digest(stamps: Stamps) -> str:
     """Return a digest of the files' content. If only HAProxy may read a file, its stamp is used instead."""
     digest = sha256()
     for path, stamp in stamps.items():
         if not os.path.isdir(path):  # noqa: PTH112 - never raises
-            digest.update(ascii((str(path), _read(path) or stamp)).encode())
+            digest.update(ascii((str(path), read_or_empty(path) or stamp)).encode())
     return digest.hexdigest()
 
 
