@@ -2,8 +2,8 @@
 
 On a real load balancer, `lb.haproxy.api.observer`, `lb.daemon.traffic` and `lb.queries.responder` do
 this. Of the judge's actions, only ejections apply here, because probes would change the cluster's behaviour.
-`lb.sim.traffic` applies all of them. With ``wait_for_server``, members are probed, unverified servers are
-drained, and the judge chooses the interval of its polls. The tag `PROBES` enables only the probes and
+`benchmarks.overload` applies all of them. With ``wait_for_server``, members are probed, unverified servers
+are drained, and the judge chooses the interval of its polls. The tag `PROBES` enables only the probes and
 that interval.
 """
 
