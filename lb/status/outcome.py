@@ -18,6 +18,7 @@ from lb.haproxy.api.command_socket import HAProxyError, NotListeningError
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.explain import ALSO, statements
+from lb.policy.page_drains import GRACE_PERIOD
 from lb.policy.plan import Server
 from lb.policy.rotation import Cause, Exclusion, hold_exclusion
 from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
@@ -92,8 +93,14 @@ class Outcomes:
             elif row.traffic.gets_requests:
                 results[name] = True, self._why_serving(planned.get(name))
             else:
-                results[name] = False, STICKY if row.has_cookie and row.traffic is Traffic.DRAINED else ""
+                results[name] = False, self._remaining_clients(planned.get(name), row)
         return CommandOutcome(_grouped(results))
+
+    def _remaining_clients(self, server: Server | None, row: ServerView) -> str:
+        """Return which clients still reach a drained server, or ""."""
+        if server is not None and server.key in self._controller.decisions.in_grace_period:
+            return f"it serves the files of its last pages for up to {GRACE_PERIOD:.0f} s"
+        return STICKY if row.has_cookie and row.traffic is Traffic.DRAINED else ""
 
     async def of_backends(self) -> FreezeResult:
         """Return whether updates are frozen, and the servers and backends that get no requests.

@@ -52,8 +52,9 @@ def test_cookie_that_never_expires_keeps_no_drain_open(site):
             running = pool.submit(command, *words)
             eventually(lambda: server() == "web-2" and running.done())
         assert running.result().returncode == 0, running.result()
+        return running.result().stdout
 
-    under_load(balancer.command, "drain", "web-1")
+    assert "files of its last pages" in under_load(balancer.command, "drain", "web-1")
     undrained = balancer.command("undrain", "web-1")
     assert undrained.returncode == 0, undrained
     under_load(host.gossip, "drain")
