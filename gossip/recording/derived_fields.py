@@ -8,25 +8,27 @@ from collections.abc import Iterable
 from gossip.serf.node import SerfNode
 from gossip.swim.context import Runtime
 from gossip.swim.dissemination import Backlog, BroadcastQueue
-from gossip.swim.gossip_timer import GOSSIP, GossipTicker
+from gossip.swim.gossip_timer import GOSSIP
 from gossip.swim.member import Member
 from gossip.swim.node import SwimNode
 from gossip.swim.piggyback import Piggyback
 from gossip.swim.timers import Deadlines
 
 _BACKLOGS = {Runtime: "backlog", BroadcastQueue: "_backlog", Piggyback: "_backlog", SwimNode: "_backlog"}
-_DERIVED = _BACKLOGS | {Deadlines: "_next", GossipTicker: "_is_armed", Member: "address"}
+_DERIVED = {*_BACKLOGS.items(), (BroadcastQueue, "_first"), (Deadlines, "_next"), (Member, "address")}
 
 
 def stored_fields(kind: type, names: Iterable[str]) -> tuple[str, ...]:
     """Return those field `names` of the class `kind` that a state contains."""
-    return tuple(name for name in names if name != _DERIVED.get(kind))
+    return tuple(name for name in names if (kind, name) not in _DERIVED)
 
 
 def derive_fields(node: SerfNode, objects: Iterable[object]) -> None:
     """Set the derived fields of a loaded `node`, which consists of `objects`."""
     backlog = Backlog()
+    backlog.has_timer = GOSSIP in node.swim.deadlines
     for queue in (node.swim.queue, *node._broadcasts.queues):
+        queue._first = 0
         backlog.queued += len(queue)
         backlog.unsent += sum(map(len, queue.tiers[0].values())) if queue.has_unsent else 0
     for obj in objects:
@@ -34,7 +36,5 @@ def derive_fields(node: SerfNode, objects: Iterable[object]) -> None:
             setattr(obj, _BACKLOGS[type(obj)], backlog)
         elif isinstance(obj, Deadlines):
             obj._next = None
-        elif isinstance(obj, GossipTicker):
-            obj._is_armed = GOSSIP in node.swim.deadlines
         elif isinstance(obj, Member):
             obj.set_alive(obj.alive)

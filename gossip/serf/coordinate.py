@@ -116,7 +116,8 @@ class CoordinateClient:
         It is half because an estimate adds the adjustment terms of both members.
         """
         distance = _length(_difference(mine, other)) + (mine.height + other.height)
-        self._adjustments = [*self._adjustments, rtt - distance][-_ADJUSTMENT_WINDOW:]
+        self._adjustments.append(rtt - distance)
+        del self._adjustments[:-_ADJUSTMENT_WINDOW]
         # Since Python 3.12, sum() rounds differently, so a recording would not replay on another version.
         adjustment = reduce(add, self._adjustments) / (2.0 * _ADJUSTMENT_WINDOW)
         return Coordinate(mine.vec, mine.error, adjustment, mine.height)

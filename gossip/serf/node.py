@@ -262,6 +262,8 @@ class SerfNode:
 
     def effects(self) -> list[Effect]:
         """Return and clear the effects emitted since the last call."""
+        if not self._effects:
+            return []
         drained = self._effects.copy()
         self._effects.clear()
         return drained

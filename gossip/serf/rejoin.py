@@ -177,6 +177,8 @@ class Rejoin:
 
         `rows` is the peer's member list from a push/pull that this node initiated.
         """
+        if not self._roster.gone_members():
+            return
         members = self._roster.members
         revived = [
             row

@@ -46,6 +46,8 @@ NO_HOST = "world"
 """The name that the trace uses for actions that do not belong to a single host."""
 MAX_HOSTS = 60_000
 """Maximum number of hosts in one run. Host numbers must fit into addresses and trace records."""
+MANY_OBJECTS = 100_000
+"""So many new objects mean that a large cluster has started, and will survive every collection."""
 LAN = Latency()
 CALM = Conditions()
 
@@ -54,13 +56,16 @@ T = TypeVar("T")
 
 @contextmanager
 def _postponing_collections() -> Iterator[None]:
-    """Keep the garbage collector from scanning the growing member tables again and again."""
-    thresholds = gc.get_threshold()
-    gc.set_threshold(0)
+    """Keep the garbage collector from scanning member tables and packets in flight again and again."""
+    was_enabled = gc.isenabled()
+    gc.disable()
     try:
         yield
     finally:
-        gc.set_threshold(*thresholds)
+        if was_enabled and gc.get_count()[0] > MANY_OBJECTS:
+            gc.collect()  # one scan instead of one for each generation
+        if was_enabled:
+            gc.enable()
 
 
 class Cluster:
@@ -276,11 +281,13 @@ class Cluster:
     def run(self, until: float) -> None:
         """Advance the simulated time to `until`, calling each observer's `ticked` once per second."""
         while self._next_tick <= until:
-            self.schedule.run(self._next_tick)
+            with _postponing_collections():
+                self.schedule.run(self._next_tick)
             self._next_tick += TICK
             for observer in self.observers:
                 observer.ticked(self.now)
-        self.schedule.run(until)
+        with _postponing_collections():
+            self.schedule.run(until)
 
     def up(self) -> list[Host]:
         """Return the hosts whose agents are running."""

@@ -237,28 +237,28 @@ class Driver:
     def _transmit(self, host: Host, to: Address, parts: Sequence[bytes] | bytes, size: int) -> None:
         target = self.at.get(to)
         if target is not None:
-            arrival = partial(self._arrive, target, host, parts)
+            arrival = partial(self._arrive, target, host.number, host.address, parts)
             self._network.send(host.name, target.name, size, arrival)
 
-    def _arrive(self, target: Host, sender: Host, parts: Sequence[bytes] | bytes) -> None:
+    def _arrive(self, target: Host, sender: int, source: Address, parts: Sequence[bytes] | bytes) -> None:
         """Handle a packet that reaches the host. It is queued if the agent cannot process it yet."""
         node = target.node
         if node is None:
             return
         if target.stall is not RUNNING:
-            target.postpone_receive(partial(self._arrive, target, sender, parts))
+            target.postpone_receive(partial(self._arrive, target, sender, source, parts))
             return
         if self.processor is not None:
-            work = partial(self._handle, target, sender, parts)
+            work = partial(self._handle, target, sender, source, parts)
             self.processor.give(target, work, self.processor.machine.datagram)
             return
         if target.cost:
-            self._queue(target, partial(self._handle, target, sender, parts))
+            self._queue(target, partial(self._handle, target, sender, source, parts))
             return
-        self._handle(target, sender, parts)
+        self._handle(target, sender, source, parts)
 
-    def _handle(self, target: Host, sender: Host, parts: Sequence[bytes] | bytes) -> None:
-        """Pass a packet to the node on `target`."""
+    def _handle(self, target: Host, sender: int, source: Address, parts: Sequence[bytes] | bytes) -> None:
+        """Pass a packet from the host with the number `sender` to the node on `target`."""
         node = target.node
         if node is None:
             return
@@ -267,8 +267,8 @@ class Driver:
             parts = self._path.unseal(parts)
         now = self._schedule.now
         target.packets_received += 1
-        self.trace.packet(now, sender.number, target.number, len(parts))
-        node.receive_packet(parts, sender.address, target.local_time(now))
+        self.trace.packet(now, sender, target.number, len(parts))
+        node.receive_packet(parts, source, target.local_time(now))
         self.flush(target)
 
     def _queue(self, host: Host, action: Callable[[], None]) -> None:

@@ -2,54 +2,68 @@
 
 The clock jumps directly from one event to the next. Events that are due at the same time run in the order in
 which they were added, so that a run depends only on its seed.
+
+One heap with the timers of all nodes would be slow. So events wait unsorted in *buckets* of time, and only
+the earliest bucket becomes a heap.
 """
 
 from collections.abc import Callable
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 from math import inf
 
 Action = Callable[[], None]
 Event = tuple[float, int, Action]
 
-SOON = 0.01
-"""Events due within this many seconds get their own heap, so that packets bypass the nodes' timers."""
+BUCKET_WIDTH = 1 / 256
+"""Seconds. With a power of two, the start of a bucket has no rounding error."""
 
 
 class Schedule:
     """The simulated clock, in seconds since the start of the run, and the pending events."""
 
-    __slots__ = ("_later", "_serial", "_soon", "handled", "now")
+    __slots__ = ("_buckets", "_heap", "_heap_end", "_serial", "_starts", "handled", "now")
 
     def __init__(self) -> None:
         self.now = 0.0
         self.handled = 0  # number of events run so far
-        self._soon: list[Event] = []
-        self._later: list[Event] = []
+        self._heap: list[Event] = []  # the events before `_heap_end`
+        self._heap_end = 0.0
+        self._buckets: dict[float, list[Event]] = {}  # the later events, by the start of their bucket
+        self._starts: list[float] = []  # a heap of the keys of `_buckets`
         self._serial = 0
 
     def __len__(self) -> int:
         """Return the number of pending events."""
-        return len(self._soon) + len(self._later)
+        return len(self._heap) + sum(map(len, self._buckets.values()))
 
     def at(self, time: float, action: Action) -> None:
         """Schedule `action` for `time`, or for the current time if `time` is in the past."""
         self._serial += 1
-        heap = self._soon if time < self.now + SOON else self._later
-        heappush(heap, (time if time > self.now else self.now, self._serial, action))
+        at = time if time > self.now else self.now
+        if at < self._heap_end:
+            heappush(self._heap, (at, self._serial, action))
+            return
+        start = at - at % BUCKET_WIDTH if at < inf else inf
+        if start not in self._buckets:
+            self._buckets[start] = []
+            heappush(self._starts, start)
+        self._buckets[start].append((at, self._serial, action))
 
     def next(self) -> float:
         """Return the time of the next event, or `math.inf` if no event is pending."""
-        return min((heap[0][0] for heap in (self._soon, self._later) if heap), default=inf)
+        if not self._heap and self._starts:
+            start = heappop(self._starts)
+            self._heap += self._buckets.pop(start)
+            heapify(self._heap)
+            self._heap_end = start + BUCKET_WIDTH
+        return self._heap[0][0] if self._heap else inf
 
     def run(self, until: float) -> None:
         """Run all events that are due by `until`, and then set the clock to `until`."""
-        soon, later = self._soon, self._later
-        while heap := soon or later:
-            if later and later[0] < heap[0]:
-                heap = later
-            if heap[0][0] > until:
-                break
-            self.now, _, action = heappop(heap)
-            self.handled += 1
-            action()
+        heap = self._heap
+        while self.next() <= until and heap:
+            while heap and heap[0][0] <= until:
+                self.now, _, action = heappop(heap)
+                self.handled += 1
+                action()
         self.now = until

@@ -13,6 +13,7 @@ without it, unless packet sizes matter because a link limits the bandwidth or th
 from __future__ import annotations
 
 from collections import deque
+from functools import lru_cache
 from hashlib import blake2b
 from struct import Struct as Layout
 from typing import TYPE_CHECKING
@@ -42,6 +43,11 @@ def _row_of(member: object) -> tuple[object, ...]:
 _encode = msgspec.msgpack.Encoder(enc_hook=_row_of).encode
 
 
+@lru_cache(maxsize=1)  # a push/pull causes many effects of one kind
+def _heading(at: float, who: str, kind: type) -> bytes:
+    return _TIME(at) + f"{who} {kind.__name__} ".encode()
+
+
 class TraceEntry(msgspec.Struct, frozen=True, gc=False):
     """One entry of the trace: an effect of a node, or the description of a command or fault."""
 
@@ -65,7 +71,7 @@ class Trace:
 
     def effect(self, at: float, who: str, effect: Effect) -> None:
         """Record an effect of the node `who`."""
-        self._hash.update(_TIME(at) + f"{who} {type(effect).__name__} ".encode() + _encode(effect))
+        self._hash.update(_heading(at, who, type(effect)) + _encode(effect))
         self.entries.append(TraceEntry(at, who, effect))
 
     def note(self, at: float, who: str, what: str) -> None:

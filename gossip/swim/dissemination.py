@@ -44,11 +44,12 @@ class Broadcast:
 class Backlog:
     """The totals of all broadcast queues of one node, which the node checks after every input."""
 
-    __slots__ = ("queued", "unsent")
+    __slots__ = ("has_timer", "queued", "unsent")
 
     def __init__(self) -> None:
         self.queued = 0
         self.unsent = 0  # queued broadcasts that have never been sent
+        self.has_timer = False  # whether the gossip timer is armed
 
 
 Tier = dict[int, list[Broadcast]]
@@ -68,6 +69,7 @@ class BroadcastQueue:
         "_backlog",
         "_by_key",
         "_finished",
+        "_first",
         "_longest",
         "_max_depth",
         "_serial",
@@ -78,6 +80,7 @@ class BroadcastQueue:
 
     def __init__(self, max_depth: int, longest: int, finished: list[int], backlog: Backlog) -> None:
         self.tiers: list[Tier] = []
+        self._first = 0  # the tiers before this one are empty
         self.dropped = 0  # broadcasts dropped because the queue was full
         self._max_depth = max_depth
         self._longest = longest  # length of the longest broadcast that fits into a packet
@@ -121,6 +124,7 @@ class BroadcastQueue:
             self.dropped += 1
         if key is not None:
             self._by_key[key] = broadcast
+        self._first = 0
         self._size += 1
         self._backlog.queued += 1
         self._backlog.unsent += 1
@@ -139,23 +143,28 @@ class BroadcastQueue:
         Each broadcast costs its length plus `COMPOUND_ENTRY_BYTES`, and counts as transmitted once more. Its
         token is reported after `known` transmissions. It leaves the queue after `limit` transmissions.
         """
+        if not self._size:
+            return []
+        while not self.tiers[self._first]:
+            self._first += 1
         parts: list[bytes] = []
         # Groups of broadcasts with equal length and transmission count, each ordered oldest first.
         taken: list[list[Broadcast]] = []
-        for tier in filter(None, self.tiers):
+        for index in range(self._first, len(self.tiers)):
+            if not (tier := self.tiers[index]):
+                continue
             for length in sorted(tier)[::-1]:
                 stack = tier[length]
                 cost = length + COMPOUND_ENTRY_BYTES
-                count = min(len(stack), room, budget // cost)
-                if count <= 0:
-                    continue
-                budget -= count * cost
-                room -= count
-                if count == len(stack):
+                if len(stack) <= room and len(stack) * cost <= budget:
                     group = tier.pop(length)
-                else:
+                elif (count := min(room, budget // cost)) > 0:
                     group = stack[-count:]
                     del stack[-count:]
+                else:
+                    continue
+                budget -= len(group) * cost
+                room -= len(group)
                 taken.append(group)
                 parts += map(_data, group[::-1])
             if len(parts) == self._size:

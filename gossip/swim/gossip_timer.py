@@ -29,9 +29,9 @@ GOSSIP = GossipDue()
 
 
 class GossipTicker:
-    """Keeps the gossip timer armed while there are queued broadcasts and members to send them to."""
+    """Arms the gossip timer, and sends the queued broadcasts when it fires."""
 
-    __slots__ = ("_config", "_deadlines", "_health", "_is_armed", "_phase", "_piggyback", "_table", "_tick")
+    __slots__ = ("_config", "_deadlines", "_health", "_phase", "_piggyback", "_table", "_tick")
 
     def __init__(
         self,
@@ -48,22 +48,20 @@ class GossipTicker:
         self._health = health
         self._deadlines = deadlines
         self._phase = phase
-        self._is_armed = False
         self._tick = -1  # number of the last tick that was armed, counted from the phase
 
-    def arm(self, now: float) -> None:
-        """Arm the timer for the next tick, because broadcasts are queued. A lagging node skips ticks."""
-        if self._is_armed or not self._has_targets(now):
-            return
+    def arm(self, now: float) -> bool:
+        """Arm the timer for the next tick, or return False without targets. A lagging node skips ticks."""
+        if not self._has_targets(now):
+            return False
         interval = self._config.gossip_interval
         next_tick = floor((now + self._health.lag_allowance(now) - self._phase) / interval) + 1
         self._tick = max(next_tick, self._tick + 1)
         self._deadlines.set(GOSSIP, self._phase + self._tick * interval)
-        self._is_armed = True
+        return True
 
     def tick(self, now: float) -> None:
         """Send one packet of broadcasts to each of a few members. Each packet is filled separately."""
-        self._is_armed = False
         is_random = self._config.memberlist_gossip
         choose = self._table.choose if is_random else self._table.next_gossip_targets
         for member in choose(self._config.gossip_nodes, lambda m: self._is_target(m, now)):

@@ -266,6 +266,7 @@ class SwimNode:
     def _fire(self, timer: Timer, now: float) -> None:  # noqa: C901, PLR0912 - a case for each timer
         match timer:
             case GossipDue():
+                self._backlog.has_timer = False
                 self._ticker.tick(now)
             case ProbeDue():
                 self.detector.probe_next(now)
@@ -490,8 +491,8 @@ class SwimNode:
             self._fast_gossip.send_new_broadcasts(now)
         while self.finished:
             self._delegate.broadcast_finished(self.finished.pop(0), now)
-        if self._backlog.queued:
-            self._ticker.arm(now)
+        if self._backlog.queued and not self._backlog.has_timer:
+            self._backlog.has_timer = self._ticker.arm(now)
 
     def _update_retransmit_limits(self) -> None:
         self._size = len(self.table)

@@ -151,7 +151,8 @@ class View:
         member = self._table.by_name.get(suspect.node)
         if member is None or suspect.incarnation < member.incarnation:
             return
-        self._verify_accusation(member, suspect.incarnation, now)
+        if member is self._me or suspect.incarnation > member.incarnation:
+            self._verify_accusation(member, suspect.incarnation, now)
         suspicion = self.suspicions.get(member.name)
         if suspicion is not None:
             suspicion.probe = probe or suspicion.probe

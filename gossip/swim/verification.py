@@ -121,7 +121,9 @@ class Verification:
         If the suspect's host refuses TCP connections, the accuser and one confirmation are enough. If the
         host does not respond at all, as many confirmations are needed as for Lifeguard's minimum timeout.
         """
+        if not suspicion.is_verified:
+            return
         needed = min(1, suspicion.k) if suspicion.is_refused else suspicion.k
-        if suspicion.is_verified and len(suspicion.confirmers) >= needed:
+        if len(suspicion.confirmers) >= needed:
             suspicion.deadline = now  # so that the evidence shows how long the suspect really had to refute
             self._view.suspicion_expired(name, now)

@@ -79,7 +79,13 @@ def test_every_stateful_class_is_in_the_allowlist():
 def derived_fields(node):
     swim = node.swim
     addresses = [member.address for member in swim.table.by_name.values()]
-    return swim._backlog.queued, swim._backlog.unsent, swim._ticker._is_armed, node.next_deadline(), addresses
+    return (
+        swim._backlog.queued,
+        swim._backlog.unsent,
+        swim._backlog.has_timer,
+        node.next_deadline(),
+        addresses,
+    )
 
 
 def test_derived_fields_are_restored_at_each_stage_of_a_broadcast():

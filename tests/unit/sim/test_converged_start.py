@@ -36,6 +36,6 @@ def digest(converge, *, age=0.0, max_members=100, second_name="b"):
     "case", [{}, {"age": 5.0}, {"max_members": 4}, {"second_name": "b" * (MAX_NAME_BYTES + 1)}]
 )
 def test_the_run_is_the_same_as_after_a_merge_on_every_node(case):
-    thresholds = gc.get_threshold()
+    was_enabled = gc.isenabled()
     assert digest(Cluster.make_converged, **case) == digest(merge_everywhere, **case)
-    assert gc.get_threshold() == thresholds
+    assert gc.isenabled() == was_enabled

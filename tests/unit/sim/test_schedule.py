@@ -6,7 +6,7 @@ from math import inf
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.sim.schedule import SOON, Schedule
+from gossip.sim.schedule import BUCKET_WIDTH, Schedule
 
 
 def test_events_run_in_chronological_order():
@@ -46,7 +46,7 @@ def test_event_in_the_past_runs_immediately_without_rewinding_the_clock():
 @given(st.lists(st.tuples(st.integers(0, 4), st.integers(0, 2))))
 def test_the_order_of_events_does_not_depend_on_how_far_ahead_they_were_scheduled(steps):
     schedule, seen, events = Schedule(), [], []
-    unit, now = SOON / 2, 0
+    unit, now = BUCKET_WIDTH / 2, 0
     for number, (delay, advance) in enumerate(steps):
         event = ((now + delay) * unit, number)
         events.append(event)
@@ -56,3 +56,11 @@ def test_the_order_of_events_does_not_depend_on_how_far_ahead_they_were_schedule
         assert seen == sorted(each for each in events if each[0] <= schedule.now)
         assert len(schedule) == len(events) - len(seen)
         assert schedule.next() == min((at for at, _ in events if at > schedule.now), default=float("inf"))
+
+
+def test_an_event_at_infinity_delays_no_other_event():
+    schedule, seen = Schedule(), []
+    for at in (float("inf"), 2.0, 1.0):
+        schedule.at(at, partial(seen.append, at))
+    schedule.run(3.0)
+    assert seen == [1.0, 2.0]

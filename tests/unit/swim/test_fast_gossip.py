@@ -125,3 +125,9 @@ def test_rounds_stay_within_the_rate_in_every_period_whatever_peers_send(steps):
     for first, last in combinations(range(len(rounds)), 2):
         allowed = MAX_BURST_ROUNDS + LAN.fast_gossip_rate * (rounds[last] - rounds[first])
         assert last - first + 1 <= allowed + 1e-6
+
+
+def test_a_node_without_peers_keeps_its_broadcast_unsent():
+    rig = Rig(SwimConfig.lan())
+    rig.node.announce(b"new", rig.now + 10, 0)
+    assert rig.node.queue.has_unsent
