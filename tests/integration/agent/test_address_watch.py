@@ -216,3 +216,20 @@ def test_peer_that_may_have_used_the_returned_address_does_not_prevent_the_retur
     watched.confirm(HERE + NEW_INTERFACE)
     watched.check(HERE + NEW_INTERFACE)
     assert watched.host == "10.0.0.1"
+    assert watched.is_settled
+
+
+def test_tentative_address_stays_while_it_leads_to_a_peer():
+    watched = WatchedAddress("10.0.0.1", HERE, may_move=True)
+    for _ in range(3):
+        watched.check(NEW_INTERFACE)
+    watched.check(NEW_INTERFACE + ELSEWHERE, routed=["10.7.0.1", "10.0.0.9"])
+    assert watched.host == "10.7.0.1"
+
+
+async def test_agent_on_the_same_machine_does_not_prevent_the_return(autojump_clock):
+    agent = StoppableAgent(bound=EVERYWHERE)
+    agent.driver.symptoms.unknown_source(Address("10.7.0.1", 7000), now=5.0)
+    with pytest.raises(EndOfTestError):
+        await watch_address(agent, address_sequence(HERE, *[NEW_INTERFACE] * 6, HERE + NEW_INTERFACE))
+    assert agent.driver.own_address.current.host == "10.0.0.1"
