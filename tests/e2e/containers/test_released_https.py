@@ -3,6 +3,7 @@
 Clients that verify the certificate send GETs and POSTs during each step. Others expect the redirect to HTTPS.
 """
 
+import re
 import ssl
 import sys
 from collections import Counter
@@ -28,6 +29,7 @@ from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
 from tests.support.load import Exchange, Http, Load, LostError, Traffic
+from tests.support.releases import LAST_VERSION
 from tests.support.waiting import eventually
 
 pytestmark = [
@@ -86,6 +88,7 @@ class Clients:
         network: Callable[[], AbstractContextManager[None]] = nullcontext,
     ) -> None:
         self._address, self._authority, self._show, self._network = address, authority, show, network
+        self._curl = f"curl -fsL -m 5 --cacert {authority.root} --connect-to ::{address}: -o /dev/null"
 
     def _https(self) -> list[Traffic]:
         options = {"port": 443, "tls": ssl.create_default_context(cafile=self._authority.root)}
@@ -97,9 +100,13 @@ class Clients:
 
     def wait_until_served(self, name: str) -> None:
         """Wait until a request is redirected to HTTPS, and succeeds with a trusted certificate."""
-        curl = f"curl -fsL -m 5 --cacert {self._authority.root} --connect-to ::{self._address}: -o /dev/null"
-        request = f"{curl} -w '%{{url_effective}}' http://{name}/"
+        request = f"{self._curl} -w '%{{url_effective}}' http://{name}/"
         eventually(lambda: self._authority.host.sh(request).startswith("https:"), 120, request, interval=0.5)
+
+    def cookies_of_a_page(self) -> set[str]:
+        """Return the names of the cookies that a new browser gets."""
+        headers = self._authority.host.sh(f"{self._curl} -D - -H 'Accept: text/html' https://{SHOP}/")
+        return set(re.findall(r"set-cookie: ([^=]+)=", headers))
 
     @contextmanager
     def during(self, step: str) -> Iterator[Counter[str]]:
@@ -152,7 +159,7 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
         clients = Clients(host.address, authority, show, rig.on_switch)
         clients.wait_until_served(SHOP)
 
-        assert RELEASE not in site.type(VERSIONS).split()
+        assert set(site.type(VERSIONS).split()) == {LAST_VERSION}
         host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
         with clients.during("load balancer") as failures:
             site.type("docker compose up -d haproxy")
@@ -170,7 +177,9 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
 
 
 @NEEDS_RIG
-def test_released_readme_site_upgrades_with_its_files_unchanged(images, compose_v2, tmp_path_factory, show):
+def test_released_readme_site_upgrades_unchanged_and_then_takes_the_page_cookie(
+    images, compose_v2, tmp_path_factory, show
+):
     released = build_released(images, tmp_path_factory.mktemp("released"), "agent", "haproxy")
     project = tmp_path_factory.mktemp("home") / "shop"
     write_plain_shop(project)
@@ -191,7 +200,7 @@ def test_released_readme_site_upgrades_with_its_files_unchanged(images, compose_
         with clients.during("today's script with the released images") as failures:
             typed(DEPLOY)
         assert not failures
-        assert RELEASE not in typed(VERSIONS).split()
+        assert set(typed(VERSIONS).split()) == {LAST_VERSION}
 
         host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
         with clients.during("load balancer") as failures:
@@ -201,6 +210,14 @@ def test_released_readme_site_upgrades_with_its_files_unchanged(images, compose_
             typed(DEPLOY)
         assert not failures
         assert set(typed(VERSIONS).split()) == {RELEASE}
+
+        assert clients.cookies_of_a_page() == {"server"}
+        settings = project / "lb/lb.toml"
+        settings.write_text(settings.read_text().replace('sticky_cookie = "server"', 'page_cookie = "page"'))
+        with clients.during("change of the cookie") as failures:
+            typed("docker compose exec haproxy gossip-lb reload")
+        assert not failures
+        assert clients.cookies_of_a_page() == {"page", "page.loading"}
         assert authority.issued == 1
 
 
