@@ -15,7 +15,7 @@ def table(ours: Card, released: Card) -> str:
     rows = []
     for step in Step:
         if step in ours:
-            worse = regressions(ours[step], released[step]) if step in released else []
+            worse = regressions(step, ours[step], released[step]) if step in released else []
             rows.append(_row(step, "ours", ours[step], worse))
         if step in released:
             rows.append(_row(step, "released", released[step], []))

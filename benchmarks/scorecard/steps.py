@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from benchmarks.scorecard.audience import Audience
 from benchmarks.scorecard.cache import shared_cache
 from benchmarks.scorecard.figures import CANARY_PERCENT, Figures, Step
-from tests.e2e.containers.engine import EngineError
+from tests.e2e.containers.engine import EngineError, docker
 from tests.e2e.containers.readme_site import Shop
 
 REPLICAS = 3
@@ -36,10 +36,23 @@ class Plan(NamedTuple):
 def run_step(shop: Shop, step: Step) -> Figures:
     """Prepare the site for `step`, whichever step ran before, and measure the step."""
     plan = PLANS[step]
-    if shop.release != plan.release:
-        shop.build(plan.release)
+    _use_release(shop, plan.release)
     _up(shop, plan.replicas)
     return plan.action(shop)
+
+
+def _image(shop: Shop) -> str:
+    return f"{shop.site.name}-web"
+
+
+def _use_release(shop: Shop, release: str) -> None:
+    """Give new containers `release`. Each release is built once, because even a cached build is slow."""
+    built = f"{_image(shop)}-{release}"
+    if docker("images", "-q", built):
+        docker("tag", built, _image(shop))
+    else:
+        shop.build(release)
+        docker("tag", _image(shop), built)
 
 
 def _up(shop: Shop, replicas: int) -> None:
@@ -86,8 +99,8 @@ def _quiet_kill(shop: Shop) -> Figures:
 
 
 def _canary(shop: Shop) -> Figures:
-    shop.build("2")
-    shop.append("canary.yaml", CANARY_SERVICE.format(image=f"{shop.site.name}-web", percent=CANARY_PERCENT))
+    _use_release(shop, "2")
+    shop.append("canary.yaml", CANARY_SERVICE.format(image=_image(shop), percent=CANARY_PERCENT))
     compose = "docker compose -f compose.yaml -f canary.yaml"
     with Audience(shop).browsing() as audience:
         shop.type(f"{compose} up -d canary")
@@ -99,7 +112,7 @@ def _canary(shop: Shop) -> Figures:
 
 
 def _update(release: str, shop: Shop) -> Figures:
-    shop.build(release)
+    _use_release(shop, release)
     with Audience(shop).browsing() as audience:
         started = time.monotonic()
         is_stopped = not _passes_soak(shop)

@@ -51,13 +51,14 @@ def missed_goals(step: Step, figures: Figures) -> list[Fault]:
     return [fault for fault in is_missed if is_missed[fault]]
 
 
-def regressions(ours: Figures, released: Figures) -> list[Fault]:
+def regressions(step: Step, ours: Figures, released: Figures) -> list[Fault]:
     """Return the figures that are clearly worse than the release's, of those without a goal in every step."""
     is_worse = {
         Fault.FAILED_REQUESTS: _is_more(ours.failed_requests, released.failed_requests),
         Fault.BROKEN_PAGES: _is_more(ours.broken_pages, released.broken_pages),
         Fault.TWO_TABS: _is_more(ours.broken_in_two_tabs, released.broken_in_two_tabs),
-        Fault.STALL: _is_longer(ours.stall, released.stall),
+        # It is chance whether a request meets a killed container, so only the goal judges that stall.
+        Fault.STALL: step not in KILLS and _is_longer(ours.stall, released.stall),
         Fault.UPDATE_TIME: _is_longer(ours.update_seconds, released.update_seconds),
     }
     return [fault for fault in is_worse if is_worse[fault]]
@@ -69,7 +70,7 @@ def failed_steps(ours: Card, released: Card) -> list[Step]:
     for step, figures in ours.items():
         faults = missed_goals(step, figures)
         if step in released:
-            faults += regressions(figures, released[step])
+            faults += regressions(step, figures, released[step])
         if faults:
             failed.append(step)
     return failed

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -298,7 +298,8 @@ class ComposeSite:
         if volumes := docker("volume", "ls", *chosen).split():
             docker("volume", "rm", *volumes)
         for image in docker("images", "--format={{.Repository}}", f"{self.name}-*").split():
-            docker("rmi", "--no-prune", image)  # Compose has built it under the project's name
+            with suppress(EngineError):  # another site may run the same image from the build cache
+                docker("rmi", "--no-prune", image)  # Compose has built it under the project's name
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from tests.support.certificates import ROOT_CA
 from tests.support.waiting import eventually
 
 README, COMPOSE_PAGE = "../README.md", "howto/compose.md"
-AGENT_LINES, COMPOSE_FILE, SETTINGS, START = blocks(README, "Start the site")
+AGENT_LINES, COMPOSE_FILE, SETTINGS, _ = blocks(README, "Start the site")
 DEPLOY = blocks(README, "Deploy a release")[0]
 DJANGO_SHOP = "tests/e2e/containers/django_shop"
 DJANGO_LINES = """COPY release ./
@@ -136,11 +136,6 @@ class Shop(Reader):
         super().__init__(site, images, folder, clone)
         deploy = blocks(f"{clone}/README.md", "Deploy a release")[0]
         self.build_command, self.update_command = deploy.splitlines()
-
-    @property
-    def release(self) -> str:
-        """The release that was built last."""
-        return (self.folder / "release").read_text()
 
     def build(self, release: str) -> None:
         (self.folder / "release").write_text(release)

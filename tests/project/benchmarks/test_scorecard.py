@@ -56,8 +56,8 @@ def test_figure_beyond_its_goal_is_flagged(step, good, bad, fault):
 )
 def test_only_a_clearly_worse_figure_is_a_regression(figure, released, similar, worse, fault):
     baseline = Figures(**{figure: released})
-    assert regressions(Figures(**{figure: similar}), baseline) == []
-    assert regressions(Figures(**{figure: worse}), baseline) == [fault]
+    assert regressions(Step.UPDATE, Figures(**{figure: similar}), baseline) == []
+    assert regressions(Step.UPDATE, Figures(**{figure: worse}), baseline) == [fault]
 
 
 @given(st.integers(0, 1000), st.integers(0, 1000))
@@ -65,7 +65,11 @@ def test_equal_or_better_figures_are_never_a_regression(ours, gain):
     def figures(value):
         return Figures(failed_requests=Count(value, 2000), stall=value)
 
-    assert regressions(figures(ours), figures(ours + gain)) == []
+    assert regressions(Step.UPDATE, figures(ours), figures(ours + gain)) == []
+
+
+def test_lucky_kill_of_the_release_is_not_our_regression():
+    assert regressions(Step.KILL, Figures(stall=4), Figures(stall=0.1)) == []
 
 
 def test_only_our_faults_fail_a_step():
