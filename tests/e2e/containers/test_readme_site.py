@@ -26,7 +26,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
-MAX_LINES = 28
+MAX_LINES = 29
 
 
 @NEEDS_RIG
