@@ -239,7 +239,7 @@ class FakeDocker:
         settings = "".join(path.read_text() for path in paths + env_paths)
         project = project or "shop"
         if arguments == ("config", "web") and not self.has_plugin:
-            raise CommandError("usage: config [options]")
+            return ""
         if arguments == ("config",) and "profiles:" in settings:
             return "services: {}"
         if arguments[0] == "config":
