@@ -227,12 +227,23 @@ def test_forgotten_file_is_noticed_for_a_service_with_a_profile(docker):
 
 
 @pytest.mark.parametrize("copy", [os.rename, os.symlink, shutil.copytree])
-def test_checkout_may_move_and_get_an_override_file(docker, tmp_path, copy):
+def test_checkout_may_move(docker, tmp_path, copy):
     docker.up("running")
     copy(docker.directory, tmp_path / "current")
     docker.directory = tmp_path / "current"
-    docker.write("compose.override.yaml", "user: added")
-    assert "started with other files" in succeed(docker)
+    assert "started with" not in succeed(docker)
+
+
+def test_override_file_that_the_start_has_skipped_must_be_named(docker):
+    docker.write("compose.override.yaml", "user: development")
+    docker.up("running", files="compose.yaml")
+    code, output = docker.update()
+    assert (code, docker.events) == (2, [])
+    follow_advice(docker, output)
+    assert "development" not in docker.containers[0].settings
+    assert "its settings change" in succeed(
+        docker, variables="COMPOSE_FILE=compose.yaml:compose.override.yaml"
+    )
 
 
 @pytest.mark.parametrize(
