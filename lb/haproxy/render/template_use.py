@@ -1,13 +1,12 @@
 """Finds the settings that a custom template ignores. No I/O.
 
 A template's text proves nothing, because a loop may be commented out. So the template is rendered with
-another value of a variable. The template uses that variable if the lines that HAProxy reads then differ.
+another value of a variable. The template uses a list if the lines that HAProxy reads then differ. It need
+only read a single value, because that value may equal the template's own default.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
-
-from markupsafe import Markup
+from typing import Any, NoReturn
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BACKEND_SECTIONS, split_words
@@ -37,7 +36,9 @@ class TemplateUse:
         if variable not in self._changed:
             self._changed[variable] = self._lines(_with_other_value(self._variables, variable))
         usual, changed = self._usual, self._changed[variable]
-        if usual is None or changed is None:  # the real rendering reports the error, if it has one too
+        if usual is None:  # the real rendering reports the error, if it has one too
+            return True
+        if changed is None:
             return True
         return usual != changed if backend is None else usual.get(backend) != changed.get(backend)
 
@@ -78,20 +79,29 @@ def _with_other_value(variables: Variables, variable: str) -> Variables:
             return changed(variables)
 
 
+class _Unreadable:
+    """A value that fails the rendering if the template prints, tests or compares it."""
+
+    def _fail(self, *_: object) -> NoReturn:
+        raise TypeError("the template reads this value")
+
+    __bool__ = __eq__ = __hash__ = __str__ = _fail
+
+
 def _other_value(value: object) -> object:
-    """Return a value that a template can print or loop over like `value`, with the opposite truth value."""
     if isinstance(value, dict):
         return {} if value else {"x": "x"}
-    return Markup("") if value else "x"
+    if isinstance(value, list | tuple):
+        return () if value else ("x",)
+    return _Unreadable()
 
 
 def check_support(config: RenderConfig, template: TemplateUse) -> None:
     """Raise `ConfigError` for a setting that must take effect, and that the `template` ignores."""
     if config.routes:
         needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
-        if not all(
-            map(template.uses, ("route_lookup", "route_table") if needs_lookup else ("config.routes",))
-        ):
+        needed = ("route_lookup", "route_table") if needs_lookup else ("config.routes",)
+        if not all(map(template.uses, needed)):
             raise ConfigError(
                 f"routes have no effect on the template: use route_lookup and route_table {_SEE_EXAMPLE}, "
                 "or remove the routes"

@@ -45,14 +45,14 @@ def test_template_may_spell_a_variable_differently():
 
 def test_general_key_in_a_comment_is_unused():
     config = RenderConfig(written_keys=("hard_stop_after", "balance", "timeout_client", "user"))
-    assert Renderer(config, edited("hard-stop-after", "# hard-stop-after")).unused_keys() == [
-        "hard_stop_after"
-    ]
+    assert Renderer(
+        config, edited("{{ config.hard_stop_after }}", "1m # config.hard_stop_after")
+    ).unused_keys() == ["hard_stop_after"]
 
 
 def test_routes_and_timeouts_need_their_variables():
     config = RenderConfig(backend={"api": BackendSettings(timeout_server="9s")})
-    config = with_routes(config, parse_routes({"*": "api"}, ["api"]))
+    config = with_routes(config, parse_routes({"/api": "api"}, ["api"]))
     assert b"timeout server 9s" in Renderer(config, default_template() + "# edited\n").render(PLAN)
     with pytest.raises(ConfigError, match="timeout_server in"):
         Renderer(config, edited("timeout {{ name }}", "# timeout {{ name }}"))
@@ -71,6 +71,19 @@ def test_template_that_prints_only_some_rules_cannot_drop_a_password():
         Renderer(config, edited("in backend.rules", "in backend.rules if 'realm' not in rule")).render(PLAN)
 
 
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "backend.balance or 'first'",
+        "backend.balance|default('first', true)",
+        "'random' if backend.balance == 'random' else 'first'",
+    ],
+)
+def test_setting_may_equal_the_default_of_the_template(expression):
+    config = RenderConfig(backend={"api": BackendSettings(balance="first")})
+    assert b"balance first" in Renderer(config, edited("backend.balance", expression)).render(PLAN)
+
+
 def with_default(line, settings):
     template = edited(END_OF_DEFAULTS, f"    {line}\n{END_OF_DEFAULTS}")
     return parse_config(Renderer(RenderConfig(**settings), template).render(PLAN)).proxies["api"]
@@ -82,6 +95,13 @@ def test_added_lines_do_not_override_the_values_of_a_template(settings):
         assert " ".join(with_default(line, settings).find(*line.split()[:2]).words) == line
     options = server_options(with_default("default-server observe layer7", settings).default_options)
     assert options["observe"] == "layer7"
+
+
+def test_one_failed_connection_does_not_close_all_sessions_of_a_server():
+    assert (
+        "mark-down"
+        not in with_default("default-server on-marked-down shutdown-sessions", WAITS).default_options
+    )
 
 
 def test_cookie_in_a_template_counts_as_affinity():
