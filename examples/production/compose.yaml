@@ -13,6 +13,7 @@ services:
     environment:
       GOSSIP_SERVICES: web=8000
       GOSSIP_LABEL: ${COMPOSE_PROJECT_NAME}
+      GOSSIP_LEAVE_TIMEOUT: 15s # 5 s for the files of the last pages, then the requests in flight
     stop_grace_period: 30s # the drain, then your shutdown
     deploy: {replicas: 3}
 
