@@ -35,7 +35,11 @@ STREAMS = {
 
 async def misbehave(stream: trio.SocketStream) -> None:
     async with stream:
-        path = (await stream.receive_some()).partition(b" /")[2].partition(b" ")[0]
+        try:
+            request = await stream.receive_some()
+        except trio.BrokenResourceError:  # HAProxy aborts a queued request whose client has gone
+            return
+        path = request.partition(b" /")[2].partition(b" ")[0]
         if path == b"reset":
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         elif path == b"hang":
