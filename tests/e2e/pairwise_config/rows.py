@@ -13,6 +13,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.render.values import check_one_cookie
 from lb.settings.config import LbConfig
 from lb.settings.loader import explained_agent_config, load_lb_config
 from lb.site.load import prepare_site
@@ -76,6 +77,7 @@ def refusal(settings: Settings, parts: Collection[str] = ("agent", "lb")) -> str
         if "agent" in parts:
             explained_agent_config({"node_name": "lb"} | _part(settings, "agent"), (), {})
         if set(parts) & {"lb", "haproxy"}:
+            check_one_cookie(settings.get("haproxy.sticky_cookie"), settings.get("haproxy.page_cookie"))
             config = load_lb_config(_part(settings, "lb"), None, {})
             if config.template and config.read_plain_template() is not None:
                 prepare_site(config, FileOnDisk(None, None))

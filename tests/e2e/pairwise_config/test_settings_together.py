@@ -65,7 +65,7 @@ def test_settings_that_exclude_each_other_are_refused_by_name(tmp_path):
     for names, (settings, reason) in combinations.refused.items():
         assert len(names) > 1, f"{reason}: this names only {names}"
         examples[names[0].partition(".")[0]] = settings
-    assert set(examples) >= {"agent", "lb"}
+    assert set(examples) == {"agent", "lb", "haproxy"}
     for settings in examples.values():
         command = command_for("lb", filled(settings, tmp_path), tmp_path, Random(0))
         done = subprocess.run(
