@@ -6,6 +6,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from importlib.util import find_spec
 from typing import TypeVar
 
 import click
@@ -32,7 +33,8 @@ def run_all(run: Callable[[Work], Result], work: Sequence[Work], jobs: int) -> G
 
 
 def _results(run: Callable[[Work], Result], work: Sequence[Work], jobs: int) -> Generator[Result, None, None]:
-    if jobs == 1:
+    has_processes = find_spec("multiprocessing") is not None  # the images leave that package out
+    if jobs == 1 or not has_processes:
         yield from map(run, work)
         return
     from concurrent.futures import BrokenExecutor, Future, ProcessPoolExecutor

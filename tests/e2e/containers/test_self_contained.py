@@ -49,7 +49,12 @@ def scratch(images: Images, standalone_network: str) -> Iterator[Container]:
 def test_every_module_that_the_programs_import_is_bundled(scratch: Container) -> None:
     optional = {"asyncio", "rich", "zeroconf"}  # for the library, and the wheel's extras
     optional |= {"acme", "josepy", "requests"}  # only the HAProxy image orders certificates
+    optional |= {"multiprocessing"}  # without it, the simulator uses one core
     assert set(scratch.execute(BUNDLED_PYTHON, "-c", MISSING_IMPORTS).split()) == optional
+
+
+def test_simulator_runs_without_worker_processes(scratch: Container) -> None:
+    assert "vanish" in scratch.execute(GOSSIP, "sim", "converge", "--sizes=4", "--jobs=2")
 
 
 def test_bytecode_does_not_depend_on_modification_times(scratch: Container) -> None:
