@@ -200,7 +200,7 @@ class Controller:
         sticky = frozenset(backends)
         if sticky != self._reconciler.sticky_backends:
             self._reconciler.sticky_backends = sticky
-            self._trigger.request()  # `decisions` changes only with a decision
+            self._trigger.request()  # the time of a pending removal depends on them
 
     def drain(self, members: Mapping[str, int]) -> None:
         """Drain the servers of `members` for an operator. Each value is the time of that command."""

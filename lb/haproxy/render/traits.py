@@ -35,7 +35,7 @@ def affinity_of(proxy: Proxy) -> Affinity:
 
 
 def has_page_cookie(proxy: Proxy) -> bool:
-    """Return whether `proxy` follows a page cookie. That is no affinity, because each page is balanced."""
+    """Return whether `proxy` follows a page cookie. Pages are balanced, so it does not count as affinity."""
     return proxy.find(*PAGE_SERVER_RULE.split()) is not None
 
 
