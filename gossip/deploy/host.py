@@ -106,7 +106,7 @@ class DeployHost(Protocol):
         ...
 
     def listener(self, endpoint: Endpoint) -> object:
-        """Return a value that changes when another socket listens at `endpoint`. None if that is unknown."""
+        """Return a value that changes when another socket listens at `endpoint`. Empty if none is seen."""
         ...
 
     def is_output_closed(self) -> bool:

@@ -24,6 +24,8 @@ async def _may_have_requests(steps: Steps, me: MemberView) -> bool:
         if not found:  # only the load balancers know the port
             return True
         for endpoint in found:
+            if steps.host.listener(endpoint):  # with a full accept queue, the probe would time out
+                return True
             if not (await steps.host.probe(endpoint, "", {})).problem:
                 return True
     return False

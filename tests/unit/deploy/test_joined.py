@@ -43,6 +43,11 @@ def test_command_succeeds_if_nothing_listens(host, command):
     assert host.run(command).result is Result.OK
 
 
+def test_deploy_does_not_take_an_overloaded_service_for_a_stopped_service(host):
+    host.overloaded = {80}
+    assert host.run(deploy).result is Result.NOT_STARTED
+
+
 @pytest.mark.parametrize("command", [deploy, drain])
 def test_forced_command_succeeds_with_a_warning(host, command):
     outcome = host.run(command, force=True)

@@ -40,6 +40,7 @@ class VirtualHost:
         self.exit_code, self.command_time, self.start_error, self.leftover_time = 0, 1.0, "", 0.0
         self.on_command = lambda: None
         self.probe_warning = ""
+        self.overloaded = set()  # ports that listen, but accept no connection
         self.is_agent_up, self.connection, self.has_output = True, 0, True
         self.join_problem = ""
         self.gone_lately = set()
@@ -128,9 +129,13 @@ class VirtualHost:
 
     async def probe(self, endpoint, check, headers):
         self.probes.append((endpoint, check, headers))
+        if endpoint[1] in self.overloaded:
+            return ProbeResult("timed out")
         return ProbeResult("refused" if {endpoint[1], check} & self.broken else "", self.probe_warning)
 
     def listener(self, endpoint):
+        if endpoint[1] in self.overloaded:
+            return True
         return self._command_ends is not None and endpoint[1] in self.replaces
 
     def is_output_closed(self):
