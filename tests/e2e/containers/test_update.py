@@ -260,3 +260,4 @@ def test_answer_from_the_old_containers_agent_does_not_count(new_site, images, t
         with pytest.raises(EngineError, match="both answer as the member"):
             site.update("web")
         assert site.container("web").id == before
+        assert "svc.web=8000" in site.container("lb").execute("gossip", "members"), "it was left drained"
