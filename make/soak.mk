@@ -1,6 +1,6 @@
 # The long tests. The Makefile includes this file.
 
-.PHONY: soak fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: soak soak-share fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
 
 soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (two hours)
 	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
@@ -35,6 +35,15 @@ soak-ten-hosts:
 
 soak-tests:
 	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
+
+SHARE ?= $(shell git rev-list --count HEAD)
+# These files have tests only if Playwright is installed, so they would shift the shares between machines.
+BROWSER_TESTS := tests/e2e/containers/test_browser_pages.py tests/e2e/dashboard/test_browser.py
+
+# Some long tests need programs that CI does not install, so a missing program only skips its test.
+soak-share: override REQUIRE =
+soak-share: $(VENV)/compiled system-peers $(SUPPORTED_PACKAGES)  ## a hundredth of the long tests, chosen by the commit or by SHARE=NUMBER
+	$(SOAK) -n 2 --dist worksteal --share $(SHARE) $(addprefix --ignore ,$(TEN_HOSTS) $(BROWSER_TESTS))
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600

@@ -19,6 +19,7 @@ from hypothesis import HealthCheck, settings
 from tests.support import abilities, profile
 from tests.support.isolation import enter_private_network, keep_one_system_ca
 from tests.support.levels import UNIT_TESTS, Level, level_of, parse_levels, possible_levels
+from tests.support.shares import SHARES, share_of
 from tests.support.virtual_time import clock_that_waits_for_threads
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ UNWIND_TIME = 20
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--level", type=parse_levels, help=f"run only these levels: {','.join(Level)}")
+    parser.addoption("--share", type=int, help=f"run only this share of {SHARES}")
     parser.addoption("--isolate", action="store_true", help="give each worker its own namespaces")
     parser.addoption("--require-programs", action="store_true", help="fail a test whose program is missing")
 
@@ -157,6 +159,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if level is Level.SOAK and not wants_soak:
             item.add_marker(pytest.mark.skip(reason="long: run by `make soak`"))
         (selected if level in chosen else others).append(item)
+    if (number := config.getoption("--share")) is not None:
+        share = share_of({item.nodeid: _own_timeout(item) for item in selected}, number)
+        others += [item for item in selected if item.nodeid not in share]
+        selected = [item for item in selected if item.nodeid in share]
     config.hook.pytest_deselected(items=others)
     items[:] = selected
     _put_longest_first(items)
@@ -173,6 +179,11 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def _level(item: pytest.Item) -> Level:
     return level_of(item.path, {marker.name for marker in item.iter_markers()} | _needs(item))
+
+
+def _own_timeout(item: pytest.Item) -> float:
+    marker = item.get_closest_marker("timeout")
+    return marker.args[0] if marker else 0
 
 
 def _needs(item: pytest.Item) -> set[str]:
