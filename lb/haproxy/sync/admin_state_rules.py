@@ -170,6 +170,8 @@ def initial_states(
     All other servers start ready. An operator's state is restored only for a server that is not `present`.
     """
     manual = {name: state for name, state in record.manual if name not in present}
-    ours = [name for name in to_drain if name not in manual]
-    states = dict.fromkeys(ours, AdminState.DRAIN) | manual
+    states = dict.fromkeys(to_drain, AdminState.DRAIN) | manual
+    # If an operator's drain were recorded as gossip-lb's, it would end together with gossip-lb's own drain.
+    by_operator = {name for name, state in record.manual if state is AdminState.DRAIN}.union(manual)
+    ours = [name for name in to_drain if name not in by_operator]
     return states, replace(record, drained=tuple(dict.fromkeys((*record.drained, *ours))))

@@ -76,6 +76,23 @@ async def knows(site: HAProxySite, *states: tuple[ServerName, AdminState]) -> No
     await eventually_async(lambda: read_record(ConfigFile(site.config, Validator())).manual == states)
 
 
+@pytest.mark.haproxy
+@pytest.mark.trio
+async def test_an_operators_drain_outlasts_our_own_drain_while_other_servers_change(site):
+    before, after = site.content({"a": 1, "b": 2}), site.content({"a": 1, "b": 2, "c": 3})
+    async with site.running(before), applying(site) as applier:
+        states = applier._target.admin_states
+        applier.want(desired(before, "start"))
+        await site.haproxy.runtime.set_states([B], AdminState.DRAIN)
+        await knows(site, (B, AdminState.DRAIN))
+        states.drain({B})  # as for an unresponsive host
+        applier.want(desired(after, "c arrived"))
+        await runs(site, after)
+        states.drain(())
+        await states.reconcile()
+        assert await state_of(site, B) is AdminState.DRAIN
+
+
 async def reload_externally(site: HAProxySite) -> None:
     """Reload as certbot does, and wait until the newest worker is known: a reload of ours may follow."""
     before = await site.haproxy.identity()
