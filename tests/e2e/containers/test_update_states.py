@@ -96,6 +96,7 @@ def site(request, new_site, images, tmp_path) -> Iterator[Site]:
 
 
 NEEDS_V1 = pytest.mark.needs("docker-compose")
+LONG = [pytest.mark.soak, pytest.mark.timeout(300 * len(STATES))]
 
 
 @pytest.mark.parametrize(
@@ -103,10 +104,10 @@ NEEDS_V1 = pytest.mark.needs("docker-compose")
     [
         pytest.param("v2", ["crash"], id="v2-crash"),
         pytest.param("v5", ["one-stopped"], id="v5-one-stopped"),
-        pytest.param("v1", STATES, id="v1-all", marks=[pytest.mark.soak, NEEDS_V1]),
-        pytest.param("v2", STATES, id="v2-all", marks=pytest.mark.soak),
-        pytest.param("v5", STATES, id="v5-all", marks=pytest.mark.soak),
-        pytest.param("swarm", STATES, id="swarm-all", marks=[pytest.mark.soak, NEEDS_RIG]),
+        pytest.param("v1", STATES, id="v1-all", marks=[*LONG, NEEDS_V1]),
+        pytest.param("v2", STATES, id="v2-all", marks=LONG),
+        pytest.param("v5", STATES, id="v5-all", marks=LONG),
+        pytest.param("swarm", STATES, id="swarm-all", marks=[*LONG, NEEDS_RIG]),
     ],
     indirect=["site"],
 )
