@@ -7,8 +7,10 @@ import trio
 
 from lb.daemon import container_start
 from lb.haproxy.api.show_servers import AdminState
+from lb.policy.view import ServerName
 from tests.integration.lb.daemon.daemon_harness import records
 from tests.integration.lb.run_harness import balancing
+from tests.integration.lb.sync.applier_harness import sync_target
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async
@@ -94,3 +96,18 @@ async def test_server_whose_agent_joins_second_leaves_maintenance(site, marker):
                         responses.append(await get(site))
                         assert "second" in responses[-1]
     assert not [response for response in responses if "reused" in response]
+
+
+async def test_first_start_does_not_wait_for_an_agent(site, marker, monkeypatch):
+    monkeypatch.setattr(container_start, "JOIN_TIMEOUT", float("inf"))
+    site.config.write_bytes(site.content({}))
+    async with started_daemon(site):
+        await eventually_async(lambda: not marker.exists())
+
+
+async def test_only_a_change_of_the_unadvertised_servers_requests_a_reconciliation(site):
+    states, server = sync_target(site).admin_states, ServerName("web", "a")
+    for unadvertised, is_change in ([server], True), ([server], False), ([], True):
+        requested = states.next_invalidation()
+        states.keep_unadvertised(unadvertised)
+        assert requested.is_set() is is_change
