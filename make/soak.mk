@@ -2,7 +2,7 @@
 
 .PHONY: soak soak-share fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
 
-soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (two hours)
+soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (several hours)
 	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
 
 # The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the

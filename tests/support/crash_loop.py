@@ -173,13 +173,23 @@ async def kill_at_random(scene: CrashingBalancer, kills: int, rng: Random) -> No
     while scene.kills < kills:
         await scene.kill()
         await scene.assert_intact()
+        swaps = scene.swaps()
         scene.start("--start-haproxy")
+        if scene.kills % 2:  # otherwise a slow machine would kill every run during its start
+            await _move_until_swapped(scene, swaps)
         life = rng.uniform(0.0, 1.6)
         end = trio.current_time() + life
         while trio.current_time() < end:
             scene.move()
             await trio.sleep(rng.uniform(0.02, 0.3))
     await scene.assert_recovered()
+
+
+async def _move_until_swapped(scene: CrashingBalancer, previous_swaps: int) -> None:
+    with trio.fail_after(60):
+        while scene.swaps() == previous_swaps:
+            scene.move()
+            await trio.sleep(0.3)
 
 
 class MasterProxy:

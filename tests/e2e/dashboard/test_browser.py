@@ -211,6 +211,7 @@ def test_cluster_of_any_size_is_shown_completely_and_sorted_by_name(tmp_path, nu
         browser.close()
 
 
+@pytest.mark.trio
 async def test_earlier_departures_are_counted_and_listed_on_request():
     def check(where: str) -> None:
         with playwright.sync_playwright() as driver:

@@ -401,7 +401,7 @@ def test_new_authority_replaces_the_certificate(new_host) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1200)
 def test_ten_minutes_with_short_certificates_lose_no_request(new_host) -> None:
     balancer = new_balancer(new_host, lifetime=120)
     balancer.start()

@@ -23,7 +23,7 @@ from tests.support.crash_loop import kill_at_random, victim
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
-pytestmark = [pytest.mark.soak, pytest.mark.haproxy]
+pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(3600)]
 
 
 @pytest.mark.trio
