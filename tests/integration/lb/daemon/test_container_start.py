@@ -1,5 +1,6 @@
 """After a start of the HAProxy container, only verified addresses get requests. The test plays the image."""
 
+import socket
 from contextlib import asynccontextmanager
 
 import pytest
@@ -9,10 +10,10 @@ from lb.daemon import container_start
 from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName
 from tests.integration.lb.daemon.daemon_harness import records
-from tests.integration.lb.run_harness import balancing
+from tests.integration.lb.run_harness import balancing, lb_config, opened
 from tests.integration.lb.sync.applier_harness import sync_target
 from tests.integration.lb.user_config_harness import get
-from tests.support.real_haproxy import web_servers
+from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -96,6 +97,24 @@ async def test_server_whose_agent_joins_second_leaves_maintenance(site, marker):
                         responses.append(await get(site))
                         assert "second" in responses[-1]
     assert not [response for response in responses if "reused" in response]
+
+
+async def test_previous_addresses_are_not_probed_if_an_agent_joins_in_time(site, marker):
+    with socket.create_server((HOST, 0)) as other_application:
+        other_application.setblocking(False)
+        site.config.write_bytes(site.content({"reused": other_application.getsockname()[1]}))
+        async with started_daemon(site) as scene:
+            await scene.join_server("alive", CLOSED_PORT)
+            await eventually_async(lambda: not marker.exists())
+        with pytest.raises(BlockingIOError):
+            other_application.accept()[0].close()
+
+
+async def test_previous_servers_are_kept_despite_the_marker_if_gossip_lb_starts_haproxy(site, marker):
+    site.config.write_bytes(site.content({"previous": CLOSED_PORT}))
+    async with opened(lb_config(site, start_haproxy=True)) as daemon:
+        backends = daemon._controller.decisions.plan.backends
+        assert [server.name for backend in backends for server in backend.servers] == ["previous"]
 
 
 async def test_first_start_does_not_wait_for_an_agent(site, marker, monkeypatch):

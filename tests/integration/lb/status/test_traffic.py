@@ -104,6 +104,7 @@ def test_every_display_shows_an_ejection_and_the_ejection_ends_with_gossip_lb(tm
             wait_for_warning(active, 'msg="server ejected" event=lb.eject server=web/web-2')
             for shows_it in (  # each retry puts the server back for a moment
                 lambda: "ejected" in operator.status()["servers"][1]["notes"],
+                lambda: operator.status()["backends"][0]["ejected_servers"] == ["web-2"],
                 lambda: "it was ejected" in " ".join(bad.gossip("status").stdout.split()),
                 lambda: metric(active, 'gossip_lb_backend_ejected_servers{backend="web"}') == 1,
                 lambda: standby.get_json("/v1/lb")["headline"].startswith("at lb-1, web: "),

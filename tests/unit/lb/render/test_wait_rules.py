@@ -156,6 +156,13 @@ def test_second_pass_does_not_retry_if_a_frontend_may_forbid_it():
     assert b"lb_untried" not in with_lines(frontend="http-request disable-l7-retry").render(plan("a"))
 
 
+@pytest.mark.parametrize("retries_any_method", [False, True])
+def test_second_pass_follows_retry_non_idempotent(retries_any_method):
+    content = generated(RenderConfig(wait_for_server="30s", retry_non_idempotent=retries_any_method))
+    method_rules = re.findall(rb"disable-l7-retry if \{ so_name .* !\{ method ", content)
+    assert len(method_rules) == (0 if retries_any_method else 1)
+
+
 def test_cookie_line_without_a_name_is_left_for_haproxy_to_reject():
     assert waits(with_lines("cookie").render(plan("a")))
 

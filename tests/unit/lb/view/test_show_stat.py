@@ -72,6 +72,10 @@ def test_queued_requests_count_as_in_flight():
     assert servers(row("DRAIN", scur=2, qcur=3))[A].requests == 5
 
 
+def test_queued_requests_are_also_counted_separately():
+    assert servers(row("UP", scur=2, qcur=3))[A].queued == 3
+
+
 def test_each_column_reaches_its_field():
     columns = {"pxname": "web", "svname": "a", "status": "UP", "scur": 1, "addr": "10.0.0.1:80", "weight": 2}
     columns |= {
