@@ -17,8 +17,9 @@ from typing import Any
 
 from tests.support.isolation import free_port_on
 from tests.support.paths import ROOT
-from tests.support.waiting import NotReadyError
+from tests.support.waiting import NotReadyError, eventually
 
+HEALTH_CHECK_INTERVAL = 2
 BASES = ("debian:bookworm-slim", "python:3.11-slim-bookworm")
 BUNDLED_PYTHON = "/opt/gossip/runtime/gossip-runtime"
 COMPOSE_V2 = ROOT / ".peers/compose/bin/docker-compose"
@@ -188,6 +189,19 @@ class Container:
         """Return each member's status by name, according to the container's agent."""
         report = json.loads(self.execute("gossip", "members", "-format=json"))
         return {member["name"]: member["status"] for member in report["members"]}
+
+    def wait_for_watching_check(self) -> None:
+        """Wait until one health check of our images keeps running, so that Docker starts no other check.
+
+        Call this method before ``docker pause``. If runc is frozen while it starts a check, unpausing hangs.
+        """
+
+        def is_watching() -> bool:
+            before = self.inspect()["ExecIDs"]
+            time.sleep(2 * HEALTH_CHECK_INTERVAL + 1)
+            return bool(before) and self.inspect()["ExecIDs"] == before
+
+        eventually(is_watching, what="one check keeps running")
 
     def stop(self, grace: int = 10) -> float:
         """Stop the container with ``docker stop``, and return how many seconds that took."""

@@ -29,6 +29,7 @@ def test_requests_wait_for_a_paused_container_and_none_fails(new_site, images, t
         site.up(web=5)
         eventually(lambda: is_served_by(site, names(site)), 90, "all five serve")
         victim = site.containers("web")[0]
+        victim.wait_for_watching_check()
         with Load(
             [site.container("haproxy").address], [Traffic("GET", RATE, Http())], REQUEST_TIMEOUT
         ) as load:

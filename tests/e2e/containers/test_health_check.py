@@ -1,6 +1,5 @@
 """The images' health check starts rarely while a container is healthy, and still reports every change."""
 
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -10,7 +9,6 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(600)]
 
-INTERVAL = 2
 TIMEOUT = 60
 """Seconds to wait for a status. One check may watch a container for much longer."""
 APPLICATION = """import os, socket, time
@@ -27,18 +25,11 @@ def wait_for_status(container: Container, status: str) -> None:
     eventually(lambda: container.health == status, TIMEOUT, f"the container is {status}")
 
 
-def has_watching_check(container: Container) -> bool:
-    """Return whether one check runs for longer than two intervals, during which no other check starts."""
-    before = container.inspect()["ExecIDs"]
-    time.sleep(2 * INTERVAL + 1)
-    return bool(before) and container.inspect()["ExecIDs"] == before
-
-
 @pytest.fixture
 def watched(standalone: Standalone) -> Iterator[Container]:
     with standalone.start("python3", "-c", APPLICATION) as container:
         wait_for_status(container, "healthy")
-        eventually(lambda: has_watching_check(container), TIMEOUT, "one check keeps running")
+        container.wait_for_watching_check()
         yield container
 
 

@@ -131,6 +131,7 @@ def test_restarted_balancer_comes_back_by_itself(busy_site: ComposeSite, images:
 def test_paused_container_is_failed_and_comes_back(busy_site: ComposeSite) -> None:
     scale(busy_site, 3)
     balancer, victim = busy_site.container("haproxy"), busy_site.containers("web")[0]
+    victim.wait_for_watching_check()
     with requests(busy_site.address(), RATE) as tally:
         time.sleep(2)
         docker("pause", victim.id)
