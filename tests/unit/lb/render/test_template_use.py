@@ -58,6 +58,11 @@ def test_routes_and_timeouts_need_their_variables():
         Renderer(config, edited("timeout {{ name }}", "# timeout {{ name }}"))
 
 
+def test_template_is_judged_with_a_sample_backend_if_the_settings_name_none():
+    config = RenderConfig(frontends=(), health_check="/healthz")
+    assert Renderer(config, edited(LOOP, "")).unused_keys() == []
+
+
 def test_template_that_needs_all_backends_is_judged_when_they_are_known():
     config = RenderConfig(backend={"web": BackendSettings(lines=(ALLOW_LIST,))})
     renderer = Renderer(config, edited(LOOP, "# {{ backends[1].name }}\n"))
