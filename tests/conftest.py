@@ -200,10 +200,11 @@ def _put_longest_first(items: list[pytest.Item]) -> None:
     weights: dict[Path, tuple[float, bool, int]] = {}
     for item in items:
         if not item.get_closest_marker("skip"):
-            limit = item.get_closest_marker("early") or item.get_closest_marker("timeout")
+            early = item.get_closest_marker("early")
+            timeout = early.args[0] if early else _own_timeout(item)
             waits = any(map(item.get_closest_marker, ("serf", "haproxy")))
             longest, did_wait, count = weights.get(item.path, (-inf, False, 0))
-            weights[item.path] = max(longest, limit.args[0] if limit else 0), did_wait or waits, count + 1
+            weights[item.path] = max(longest, timeout), did_wait or waits, count + 1
     items.sort(key=lambda item: weights.get(item.path, (0, False, 0)), reverse=True)
 
 
