@@ -12,11 +12,12 @@ IN_TURN := --no-print-directory --jobs=1 --keep-going
 soak-together:
 	@$(TOGETHER) soak-containers soak-processes soak-computing
 
+# A fuzzer has a time limit. At a low priority, it would reach that limit before its first input.
 soak-processes:
-	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy
+	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy fuzz
 
 soak-computing:
-	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties fuzz
+	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties
 
 build/released/dist: tests/support/releases.py
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
