@@ -53,7 +53,7 @@ def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
 
 def servers(site: ComposeSite) -> int:
     text = site.container("haproxy").execute("cat", "/run/haproxy/haproxy.cfg")
-    return len(re.findall(r"^ +server ", text, re.MULTILINE))
+    return len(re.findall(r"^ +server engine\b", text, re.MULTILINE))  # other servers hold waiting requests
 
 
 def responds(site: ComposeSite) -> bool:
