@@ -218,7 +218,11 @@ class Steps:
         self._require_drained(poll, timeout)
         self._give_up_on_requests(poll)
         await self._wait_for_scripts(script_balancers(view))
-        return replace(hold.in_phase(Phase.RUNNING), keeps_serving=bool(poll.having(Verdict.ONLY)))
+        keeps_serving = bool(poll.having(Verdict.ONLY))
+        if keeps_serving:  # the hold applies at all load balancers, even those that have confirmed the drain
+            for name in poll.having(Verdict.YES, Verdict.BUSY):
+                self.warn(f"{name}: also sends requests here while it has no other healthy server")
+        return replace(hold.in_phase(Phase.RUNNING), keeps_serving=keeps_serving)
 
     def _give_up_on_requests(self, poll: Poll) -> None:
         """Warn about the requests that have outlasted the drain timeout."""

@@ -43,6 +43,8 @@ MIN_ERRORS = 3
 MIN_ERROR_SHARE = 0.05
 MIN_ABANDONED, MIN_ABANDONED_SHARE = 10, 0.9
 """Clients cancel some requests, and many long polls. Only if they cancel nearly all is that a failure."""
+MAX_RETRY_DELAY = 1.1
+"""Seconds from a refused connection until its retry: HAProxy's turnaround time, and a margin."""
 
 Subject = ServerName | str
 """A server, or a backend by its name."""
@@ -84,6 +86,7 @@ class ErrorRates:
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
         self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
+        self._retried_at: dict[ServerName, float] = {}  # when the counter of retries last increased
 
     def observe(self, view: WorkerView) -> None:
         """Count the responses since the previous view. Those in the first view are of unknown age."""
@@ -100,6 +103,8 @@ class ErrorRates:
             self._failed_at.pop(subject, None)
         for name in self._open.keys() - view.servers.keys():
             del self._open[name]
+        for name in self._retried_at.keys() - view.servers.keys():
+            del self._retried_at[name]
         # A deploy passes through maintenance. The next release must not be blamed for earlier errors.
         for name, server in view.servers.items():
             if server.traffic is Traffic.MAINTENANCE and name in self._buckets:
@@ -123,6 +128,13 @@ class ErrorRates:
         server that has just begun to serve long polls would otherwise seem to fail all of them.
         """
         return self._open.get(server, _NOTHING_OPEN).waiting
+
+    def may_retry(self, server: ServerName, now: float) -> bool:
+        """Return whether a request may be waiting to connect to `server` again.
+
+        HAProxy does not count such a request as in flight, and sends it even to a server in maintenance.
+        """
+        return now < self._retried_at.get(server, -inf) + MAX_RETRY_DELAY
 
     def has_streams(self, name: ServerName, server: ServerView) -> bool:
         """Return whether a request is open after its response header: a WebSocket, event stream or download.
@@ -162,6 +174,8 @@ class ErrorRates:
                 previous.responses or 0
             ):
                 previous, self._open[name] = _NEW_SERVER, _NOTHING_OPEN  # the counters have started again
+            if server.attempts.retried > previous.attempts.retried:
+                self._retried_at[name] = after.taken_at
             if server.responses is None:
                 continue
             closed = backends.get(name.backend, BackendView()).unanswered

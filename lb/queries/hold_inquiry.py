@@ -20,7 +20,7 @@ from gossip.drain.hold_query import (
     Report,
     Verdict,
 )
-from gossip.drain.holds import Phase, Target
+from gossip.drain.holds import Hold, Kind, Phase, Target
 from gossip.text.phrases import shortened
 from lb.policy.explain import statements
 from lb.policy.health import Health
@@ -189,10 +189,10 @@ class HoldInquiry:
             if request.replacement is not None:
                 return self._replacement_report(request.replacement, member, subject, views, snapshot)
             return self._use_report(subject, deploy, views, snapshot)
-        forbids_traffic = any(hold.forbids_traffic for hold in member.holds if hold.id == request.id)
-        return self._rejection(deploy, request, snapshot) or self._drain_report(
-            subject.servers, views, snapshot, forbids_traffic=forbids_traffic
-        )
+        if rejected := self._rejection(deploy, request, snapshot):
+            return rejected
+        hold = next((each for each in member.holds if each.id == request.id), None)
+        return self._drain_report(hold, subject.servers, views, snapshot)
 
     def _note_baselines(self, deploy: SeenDeploy | None, snapshot: Snapshot) -> None:
         if deploy is not None:
@@ -228,23 +228,26 @@ class HoldInquiry:
         return cancel_report(self._cancelled, backend, self._seen)
 
     def _drain_report(
-        self, servers: Sequence[Server], views: Servers, snapshot: Snapshot, *, forbids_traffic: bool
+        self, hold: Hold | None, servers: Sequence[Server], views: Servers, snapshot: Snapshot
     ) -> Report:
         decisions, backends = snapshot.decisions, {server.backend for server in servers}
         serving = {each.backend for each in servers if each.key in decisions.last_servers}
         replaceable_in = {backend for backend in serving if _has_other_server(backend, servers, snapshot)}
+        forbids_traffic = hold is not None and hold.forbids_traffic
         report = self.progress.report(
             servers, views, decisions, replaceable_in, forbids_traffic=forbids_traffic
         )
         if report.verdict is Verdict.NEEDED:
             hosts = (host for backend in replaceable_in for host in snapshot.backend(backend).hosts.values())
-            others = (hold for host in hosts if host.name != self.member for hold in host.holds)
-            return replace(report, waiting=sum(hold.phase is Phase.WAITING for hold in others))
+            others = (each for host in hosts if host.name != self.member for each in host.holds)
+            return replace(report, waiting=sum(each.phase is Phase.WAITING for each in others))
         waiting = backends & decisions.config.waits.keys()
         if report.verdict is Verdict.YES and any(
             _is_emptied(each, servers, views, decisions) for each in waiting
         ):
             report = Report(Verdict.ONLY)  # so that the host serves again if its deploy is slow, or fails
+        if report.verdict is Verdict.YES and _waits_for_retry(hold, servers, snapshot):
+            return Report(Verdict.BUSY, "a failed request may still be retried here")
         if report.verdict.is_final:
             self._policy.note_release(self.member, backends, snapshot.now + RELEASE_TIME)
         return report
@@ -357,6 +360,14 @@ def _servers_report(backend: str, views: Servers) -> Report:
         if name.backend == backend:
             return Report(Verdict.YES, check_headers=view.check_headers, is_tcp=view.responses is None)
     return Report(Verdict.YES)
+
+
+def _waits_for_retry(hold: Hold | None, servers: Sequence[Server], snapshot: Snapshot) -> bool:
+    """Return whether `hold` is a deploy whose `servers` may still receive the retry of a request."""
+    # In ``ExecStop=``, ``gossip drain`` also runs after a crash. A wait would delay the restart.
+    if hold is None or hold.kind is Kind.DRAIN:
+        return False
+    return any(snapshot.error_rates.may_retry(each.full_name, snapshot.now) for each in servers)
 
 
 def _has_other_server(backend: str, held: Sequence[Server], snapshot: Snapshot) -> bool:

@@ -48,7 +48,7 @@ START_TIME = 12.0
 
 _NO_BALANCER = "this agent knows no load balancer"
 _ABSENT = r"going on without load balancer .*\b{} \(|" + _NO_BALANCER
-_SERVING = _ABSENT + "|{}: a backend has no other server"
+_SERVING = _ABSENT + "|{}: a backend has no other server|{}: also sends requests here"
 _BUSY = _SERVING + "|{}: .* still open after"
 
 RECOVERS = "a site recovers without an operator once its applications are healthy"

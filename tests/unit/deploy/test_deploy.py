@@ -138,6 +138,14 @@ def test_long_requests_and_an_only_server_are_warnings(host, report, warning):
     assert (host.time > 60) is (report.verdict is Verdict.BUSY)
 
 
+def test_an_only_server_warns_about_every_load_balancer_that_may_use_it(host):
+    reports = {"lb": Report(Verdict.ONLY), "drained": YES, "unrelated": Report(Verdict.NOT_MINE)}
+    for name in reports:
+        host.add_balancer(name)
+    host.reports[DRAIN] = reports.get
+    assert [warning.partition(":")[0] for warning in host.run().warnings] == ["lb", "drained"]
+
+
 @pytest.mark.parametrize(("reason", "shown"), [("", "2 requests in flight"), ("pages load", "pages load")])
 def test_drain_shows_why_a_server_is_busy(host, reason, shown):
     host.reports[DRAIN] = Report(Verdict.BUSY, reason, requests=2)

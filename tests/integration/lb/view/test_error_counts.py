@@ -162,6 +162,23 @@ async def test_each_outcome_is_counted_for_its_server_and_its_backend(site: HAPr
     assert found == {request: tuple(Responses(*each) for each in row) for request, row in OUTCOMES.items()}
 
 
+async def test_a_refused_connection_counts_as_a_pending_retry(site: HAProxySite) -> None:
+    observer = site.haproxy.observer
+
+    async def awaits_retry() -> bool:
+        view = await observer.view()
+        return not view.servers[BAD].requests and observer.error_rates.may_retry(BAD, view.taken_at)
+
+    with socket.socket() as refusing:
+        refusing.bind((HOST, 0))
+        ports = {"bad": refusing.getsockname()[1]}
+        async with site.running(configuration(site, ports, {"bad": ""}, ("retries 100",))):
+            assert not await awaits_retry()
+            async with await trio.open_tcp_stream(HOST, site.port) as client:
+                await client.send_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n")
+                await eventually_async(awaits_retry)
+
+
 @pytest.mark.parametrize("first", ["events", "socket", "hang"])
 async def test_streams_differ_from_slow_and_queued_requests(site: HAProxySite, first: str) -> None:
     observer = site.haproxy.observer

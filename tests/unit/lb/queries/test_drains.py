@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from gossip.drain import hold_query, protocol
 from gossip.drain.hold_query import HoldRequest, Question, Verdict
-from gossip.drain.holds import Phase, Target
+from gossip.drain.holds import Kind, Phase, Target
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import IncomingQuery
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import LeaveIntent
-from lb.policy.view import ServerName, Traffic
+from lb.policy.view import AttemptCounters, ServerName, Traffic
 from lb.queries import open_queries
 from lb.queries.drain_progress import IDLE_POLLS, TOO_FEW
 from lb.queries.leaves import REPLACEMENT_TIME, SUCCESSOR_TIME
@@ -52,6 +52,33 @@ def test_a_drain_waits_for_everything_that_can_still_reach_the_server(view, verd
     balancer.show("a", view)
     report = balancer.drain("a")
     assert (report.verdict, report.requests, report.noun) == (verdict, requests, noun)
+
+
+@pytest.mark.parametrize("responses", [0, None], ids=["http", "tcp"])
+def test_a_deploy_waits_for_each_retry_of_a_refused_connection(responses):
+    balancer = draining()
+    for count in (1, 2):
+        balancer.show("a", MAINTENANCE, responses=responses, attempts=AttemptCounters(count, retried=count))
+        balancer.wait(1.0)
+        assert balancer.drain("a").verdict is Verdict.BUSY
+    balancer.show("a", MAINTENANCE, responses=responses, attempts=AttemptCounters(3, retried=2))
+    balancer.wait(0.2)
+    assert balancer.drain("a").verdict is Verdict.YES
+
+
+@pytest.mark.parametrize(("kind", "retried"), [(Kind.DRAIN, "a"), (Kind.DEPLOY, "b")])
+def test_a_retry_delays_neither_gossip_drain_nor_the_deploy_of_another_host(kind, retried):
+    balancer = Balancer()
+    balancer.hold("a", Phase.DRAINING, kind=kind)
+    balancer.show("a", MAINTENANCE)
+    balancer.show(retried, MAINTENANCE, attempts=AttemptCounters(1, retried=1))
+    assert balancer.drain("a").verdict is Verdict.YES
+
+
+def test_a_retry_does_not_delay_the_deploy_of_an_only_server():
+    balancer = draining(1)
+    balancer.show("a", UP, attempts=AttemptCounters(1, retried=1))
+    assert balancer.drain("a").verdict is Verdict.ONLY
 
 
 def test_a_drain_waits_for_sticky_clients_until_the_server_is_in_maintenance():

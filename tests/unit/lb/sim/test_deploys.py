@@ -1,6 +1,7 @@
 """The invariants of ``gossip deploy`` hold on simulated sites, and each detects a broken mechanism."""
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.deploy.outcome import Result
 from gossip.drain import turns
@@ -64,6 +65,20 @@ def test_invariants_hold_for_generated_deploys(seed):
     failure, fleet = play(generate_deploys(seed, 64))
     assert failure is None, failure.detail
     assert fleet.deploys.started_so_far
+
+
+@pytest.mark.parametrize(
+    ("seed", "duration"),
+    [
+        pytest.param(272, 10.0, id="the only server is DOWN at one of two load balancers"),
+        pytest.param(647, 23.0, id="a sticky request awaits its retry"),
+    ],
+)
+def test_no_request_reaches_a_command_without_a_warning(seed, duration):
+    scenario = generate_deploys(seed, 64)
+    acts = tuple(each for each in scenario.acts if each.at < duration)
+    deploys = outcomes(replace(scenario, acts=acts, duration=duration))
+    assert deploys[-1].command_started_at is not None
 
 
 def test_a_third_of_the_seeds_are_deploy_scenarios_that_can_be_saved():
