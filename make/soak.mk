@@ -1,9 +1,9 @@
 # The long tests. The Makefile includes this file.
 
-.PHONY: soak soak-share fuzz soak-alone soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: soak soak-share fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
 
 soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (several hours)
-	@$(MAKE) $(IN_TURN) soak-alone soak-together
+	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
 
 # The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
 # CPU time that is left.
@@ -25,19 +25,17 @@ build/released/dist: tests/support/releases.py
 
 SOAK = $(PYTEST) --level soak --timeout 3600 --durations 20
 
-# Linux may give each process of these sites as much CPU time as all containers together.
-TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts_at_once.py
-# test_restart.py compares the start times of two containers, which needs an idle machine.
-ALONE := $(TEN_HOSTS) tests/e2e/containers/test_restart.py
-
-soak-alone:
-	$(SOAK) $(ALONE)
-
 soak-containers: build/released/dist
-	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers $(ALONE:%=--ignore %)
+	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
+
+# These sites run alone. Linux may give each of their processes as much CPU time as all containers together.
+TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts_at_once.py
+
+soak-ten-hosts:
+	$(SOAK) $(TEN_HOSTS)
 
 soak-tests:
-	$(SOAK) --ignore tests/e2e/containers $(ALONE:%=--ignore %)
+	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
 
 SHARE ?= $(shell git rev-list --count HEAD)
 # These files have tests only if Playwright is installed, so they would shift the shares between machines.
@@ -46,7 +44,7 @@ BROWSER_TESTS := tests/e2e/containers/test_browser_pages.py tests/e2e/dashboard/
 # Some long tests need programs that CI does not install, so a missing program only skips its test.
 soak-share: override REQUIRE =
 soak-share: $(VENV)/compiled system-peers $(SUPPORTED_PACKAGES)  ## a hundredth of the long tests, chosen by the commit or by SHARE=NUMBER
-	$(SOAK) -n 2 --dist worksteal --share $(SHARE) $(addprefix --ignore ,$(ALONE) $(BROWSER_TESTS))
+	$(SOAK) -n 2 --dist worksteal --share $(SHARE) $(addprefix --ignore ,$(TEN_HOSTS) $(BROWSER_TESTS))
 
 soak-properties:
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600

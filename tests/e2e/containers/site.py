@@ -4,6 +4,7 @@ import json
 from http.client import HTTPException
 
 from tests.e2e.containers.engine import Address, ComposeSite
+from tests.support.load import Http, Load, Traffic
 from tests.support.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
@@ -16,6 +17,13 @@ def get(address: Address, path: str = "/") -> dict[str, object]:
     host, port = address
     with urlopen(f"http://{host}:{port}{path}", timeout=10) as answer:
         return json.loads(answer.read())
+
+
+def load_on(address: Address) -> Load:
+    """Return new and pooled requests. The timeout is short, because a missing container refuses nothing."""
+    host, port = address
+    traffic = [Traffic("new", 50, Http(port=port)), Traffic("pooled", 5, Http(port=port, keep_alive=True))]
+    return Load([host], traffic, timeout=2)
 
 
 def is_served_by(site: ComposeSite, expected: set[str], address: Address | None = None) -> bool:
