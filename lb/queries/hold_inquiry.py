@@ -25,7 +25,7 @@ from gossip.text.phrases import shortened
 from lb.policy.explain import statements
 from lb.policy.health import Health
 from lb.policy.members import MemberState
-from lb.policy.plan import Registration, Server
+from lb.policy.plan import Registration, Server, make_plan
 from lb.policy.rotation import Cause, Exclusion, Urgency
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
@@ -192,7 +192,7 @@ class HoldInquiry:
         if rejected := self._rejection(deploy, request, snapshot):
             return rejected
         hold = next((each for each in member.holds if each.id == request.id), None)
-        return self._drain_report(hold, subject.servers, views, snapshot)
+        return self._drain_report(hold, subject, views, snapshot)
 
     def _note_baselines(self, deploy: SeenDeploy | None, snapshot: Snapshot) -> None:
         if deploy is not None:
@@ -228,8 +228,9 @@ class HoldInquiry:
         return cancel_report(self._cancelled, backend, self._seen)
 
     def _drain_report(
-        self, hold: Hold | None, servers: Sequence[Server], views: Servers, snapshot: Snapshot
+        self, hold: Hold | None, subject: _Subject, views: Servers, snapshot: Snapshot
     ) -> Report:
+        servers = subject.servers
         decisions, backends = snapshot.decisions, {server.backend for server in servers}
         serving = {each.backend for each in servers if each.key in decisions.last_servers}
         replaceable_in = {backend for backend in serving if _has_other_server(backend, servers, snapshot)}
@@ -241,6 +242,9 @@ class HoldInquiry:
             hosts = (host for backend in replaceable_in for host in snapshot.backend(backend).hosts.values())
             others = (each for host in hosts if host.name != self.member for each in host.holds)
             return replace(report, waiting=sum(each.phase is Phase.WAITING for each in others))
+        requests = _requests_at_removed_servers(subject, views, decisions)
+        if report.verdict is Verdict.YES and requests:
+            return Report(Verdict.BUSY, requests=requests)
         waiting = backends & decisions.config.waits.keys()
         if report.verdict is Verdict.YES and any(
             _is_emptied(each, servers, views, decisions) for each in waiting
@@ -360,6 +364,21 @@ def _servers_report(backend: str, views: Servers) -> Report:
         if name.backend == backend:
             return Report(Verdict.YES, check_headers=view.check_headers, is_tcp=view.responses is None)
     return Report(Verdict.YES)
+
+
+def _requests_at_removed_servers(subject: _Subject, views: Servers, decisions: PolicySnapshot) -> int:
+    """Return the requests in flight at the servers of `subject` that are no longer in the plan.
+
+    A partition removes a held server until its hold ends. The server's requests can outlast the partition.
+    """
+    planned = {server.key for server in subject.servers}
+    unplanned = [each for each in subject.registrations if each.key not in planned]
+    if not unplanned:
+        return 0
+    names = (server.full_name for server in make_plan(unplanned, decisions.config).plan.servers)
+    found = (views[name] for name in names if name in views)
+    # A usable server is the operator's own line for that endpoint. Its requests would never end.
+    return sum(view.requests + view.old_requests for view in found if not view.is_usable)
 
 
 def _waits_for_retry(hold: Hold | None, servers: Sequence[Server], snapshot: Snapshot) -> bool:

@@ -205,6 +205,9 @@ class SimulatedHAProxy:
         old = Counter[ServerName]()
         for worker in self._old:
             old.update({name: server.in_flight for name, server in worker.table().items()})
+        for removed in self._worker.removed:
+            if removed.line.key in self._worker.servers:  # HAProxy has one row for the old and the new server
+                old[removed.name] += removed.in_flight
         found = {name: ServerView(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
         for name, server in self._worker.table().items():
             found[name] = server.view(old[name], self._schedule.now)

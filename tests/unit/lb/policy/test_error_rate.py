@@ -313,3 +313,13 @@ def test_open_request_is_a_stream_once_it_has_its_header(steps, expected):
     for step in steps:
         worker.poll(step)
     assert worker.rates.has_streams(A, server(responses=0, requests=1)) is expected
+
+
+def test_a_pending_retry_outlasts_a_reload_and_is_forgotten_with_its_server():
+    rates, name, idle = ErrorRates(), ServerName("web", "a"), ServerView(Traffic.ACTIVE)
+    refused = ServerView(Traffic.ACTIVE, attempts=AttemptCounters(1, retried=1))
+    pending = []
+    for pid, servers in ((1, {name: idle}), (1, {name: refused}), (2, {name: idle}), (2, {})):
+        rates.observe(WorkerView(WorkerIdentity(pid, 0), 5.0, servers))
+        pending.append(rates.may_retry(name, 6.0))
+    assert pending == [False, True, True, False]

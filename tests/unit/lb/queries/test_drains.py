@@ -81,6 +81,23 @@ def test_a_retry_does_not_delay_the_deploy_of_an_only_server():
     assert balancer.drain("a").verdict is Verdict.ONLY
 
 
+@pytest.mark.parametrize("field", ["requests", "old_requests"])
+def test_a_drain_waits_for_the_requests_of_a_server_that_was_removed_during_a_partition(field):
+    balancer = draining(3)
+    balancer.show("a", DOWN)
+    balancer.fail("a")
+    balancer.wait(1.0)
+    balancer.retag("a", balancer.tags("a"))
+    assert "a" not in {server.member for server in balancer.decisions.plan.servers}
+    balancer.show("a", MAINTENANCE, **{field: 2})
+    report = balancer.drain("a")
+    assert (report.verdict, report.requests) == (Verdict.BUSY, 2)
+    balancer.show("a", MAINTENANCE)
+    assert balancer.drain("a").verdict is Verdict.YES
+    balancer.show("a", UP, requests=2)
+    assert balancer.drain("a").verdict is Verdict.YES, "the operator's own server is not waited for"
+
+
 def test_a_drain_waits_for_sticky_clients_until_the_server_is_in_maintenance():
     balancer, verdicts = draining(), []
     for responses in (10, 12, 13):

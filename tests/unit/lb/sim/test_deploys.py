@@ -72,6 +72,7 @@ def test_invariants_hold_for_generated_deploys(seed):
     [
         pytest.param(272, 10.0, id="the only server is DOWN at one of two load balancers"),
         pytest.param(647, 23.0, id="a sticky request awaits its retry"),
+        pytest.param(1250, 28.0, id="a request outlasts the removal and return of its server"),
     ],
 )
 def test_no_request_reaches_a_command_without_a_warning(seed, duration):
