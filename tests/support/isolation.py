@@ -6,7 +6,9 @@ import fcntl
 import os
 import socket
 import struct
+from collections.abc import Iterator
 from contextlib import suppress
+from functools import cache
 from itertools import cycle, islice
 from pathlib import Path
 from random import SystemRandom
@@ -19,7 +21,6 @@ SIOCSIFFLAGS, IFF_UP = 0x8914, 0x1  # <linux/sockios.h>, <linux/if.h>
 
 _PORT_RANGE = range(21_000, 32_000)
 """Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
-_ports = islice(cycle(_PORT_RANGE), os.getpid() * 997 % len(_PORT_RANGE), None)
 
 
 def enter_private_network() -> None:
@@ -61,9 +62,15 @@ def free_block() -> str:
             return block
 
 
+@cache
+def _ports(pid: int) -> Iterator[int]:
+    """Return the ports that the process `pid` tries. Forked processes must not choose the same ports."""
+    return islice(cycle(_PORT_RANGE), pid * 997 % len(_PORT_RANGE), None)
+
+
 def free_port_on(host: str) -> int:
     """Return an unused port. Consecutive calls return different ports."""
-    for port in islice(_ports, len(_PORT_RANGE)):
+    for port in islice(_ports(os.getpid()), len(_PORT_RANGE)):
         with socket.socket() as probe, suppress(OSError):
             probe.bind((host, port))
             return port
