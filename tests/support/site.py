@@ -29,7 +29,7 @@ from typing import Any, Self
 
 from gossip.errors import GossipError
 from gossip.ipc.client import Client
-from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
+from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord, identify
 from tests.support import forked
 from tests.support.agents import OURS
 from tests.support.isolation import free_block
@@ -302,6 +302,7 @@ class Balancer(Member):
             self.haproxy.wait(TIMEOUT)
         if started := ProcessRecord(self.folder / RECORD_NAME).find():
             _kill_group(started.pid)
+            eventually(lambda: identify(started.pid) is None, what="the master's exit")
 
     def ask_haproxy(self, command: str, socket_name: str = "a") -> str:
         """Send a command to a socket. Return the response, or "" if HAProxy does not respond."""

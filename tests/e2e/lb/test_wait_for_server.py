@@ -4,6 +4,7 @@ import signal
 import socket
 import sys
 from contextlib import ExitStack
+from select import select
 
 import pytest
 
@@ -93,10 +94,11 @@ def test_waiting_requests_leave_half_of_the_connections_to_other_backends(site):
     site.add_host(application=STATIC)
     site.wait_until_idle()
     with ExitStack() as clients:
-        for _ in range(10):
-            clients.enter_context(send(balancer, "/dead"))
+        # The requests can reach the listener in any order.
+        sent = [clients.enter_context(send(balancer, "/dead")) for _ in range(11)]
+        answered, _, _ = select(sent, [], [], TIMEOUT)
+        assert list(map(status_of, answered)) == [503]
         eventually(lambda: requests_in(balancer, "dead") == 10)
-        assert status_of(send(balancer, "/dead")) == 503
         assert status_of(send(balancer)) == 200
 
 

@@ -224,7 +224,8 @@ class Operator(RuleBasedStateMachine):
             eventually(lambda: not accepts_connections(balancer.address, HTTP_PORT))
         has_started = balancer.try_start_daemon()
         fault = self.written.effective_fault
-        assert has_started == (fault in ("", *REJECTED_BY_HAPROXY) and not self._would_lose_own_lines)
+        should_start = fault in ("", *REJECTED_BY_HAPROXY) and not self._would_lose_own_lines
+        assert has_started == should_start, balancer.log()[-3000:]
         self.running = self.written if has_started else None
         self.has_drains = has_started or (self.has_drains and not is_reboot)
         if self._can_start:
