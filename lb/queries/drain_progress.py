@@ -65,20 +65,20 @@ class DrainProgress:
         self.is_alone = False
         if not _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic):
             self.has_sticky_clients, self._expected_responses = False, None
-            return Report(Verdict.PENDING, NOT_DRAINED, requests=_requests(found.values()))
+            return Report(Verdict.PENDING, NOT_DRAINED, requests=in_flight(found.values()))
         if needed := [server for server in serving if server.backend in replaceable_in]:
             self._expected_responses = None
             self.is_alone = decisions.min_servers <= 1 or not _has_usable_peer(needed, views)
             reason = f"no other server of {needed[0].backend} is healthy" if self.is_alone else TOO_FEW
             return Report(Verdict.NEEDED, reason)
         if any(server.key in decisions.in_grace_period for server in found):
-            return Report(Verdict.BUSY, PAGES_LOADING, requests=_requests(drained), noun=_noun(drained))
+            return Report(Verdict.BUSY, PAGES_LOADING, requests=in_flight(drained), noun=_noun(drained))
         self._note_responses(drained)
         if self.has_sticky_clients and any(map(_is_open_to_sessions, drained)):
             reason = "clients with a sticky session still reach it"
-            return Report(Verdict.PENDING, reason, requests=_requests(drained))
-        if _requests(drained) or any(view.is_disabling for view in drained):
-            return Report(Verdict.BUSY, requests=_requests(drained), noun=_noun(drained))
+            return Report(Verdict.PENDING, reason, requests=in_flight(drained))
+        if in_flight(drained) or any(view.is_disabling for view in drained):
+            return Report(Verdict.BUSY, requests=in_flight(drained), noun=_noun(drained))
         self.idle_polls = min(IDLE_POLLS, idle_polls + 1)
         if self.idle_polls < IDLE_POLLS:
             return Report(Verdict.BUSY)
@@ -105,7 +105,8 @@ def _is_open_to_sessions(view: ServerView) -> bool:
     return view.traffic is Traffic.DRAINED and (view.is_disabling or view.is_manual)
 
 
-def _requests(views: Iterable[ServerView]) -> int:
+def in_flight(views: Iterable[ServerView]) -> int:
+    """Return the requests in flight at `views`, including those in workers that a reload has replaced."""
     return sum(view.requests + view.old_requests for view in views)
 
 

@@ -30,7 +30,7 @@ from lb.policy.rotation import Cause, Exclusion, Urgency
 from lb.policy.snapshot import Policy, PolicySnapshot
 from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
 from lb.queries.backend_hosts import Snapshot
-from lb.queries.drain_progress import DrainProgress
+from lb.queries.drain_progress import DrainProgress, in_flight
 from lb.queries.leaves import RELEASE_TIME
 from lb.queries.release_history import OldFault
 from lb.queries.replacement import CLIENTS_STAY, Baseline, baseline, can_move_clients, named_servers
@@ -378,7 +378,7 @@ def _requests_at_removed_servers(subject: _Subject, views: Servers, decisions: P
     names = (server.full_name for server in make_plan(unplanned, decisions.config).plan.servers)
     found = (views[name] for name in names if name in views)
     # A usable server is the operator's own line for that endpoint. Its requests would never end.
-    return sum(view.requests + view.old_requests for view in found if not view.is_usable)
+    return in_flight(view for view in found if not view.is_usable)
 
 
 def _waits_for_retry(hold: Hold | None, servers: Sequence[Server], snapshot: Snapshot) -> bool:
