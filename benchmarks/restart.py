@@ -15,6 +15,8 @@ FILES = ("compose.yaml", "benchmarks/restart.yaml", "tests/e2e/containers/intern
 ROUNDS = 5
 GOAL = 3.0
 """Seconds of outage with gossip-lb."""
+MAX_RATIO = 1.3
+"""The ratio to plain HAProxy that also passes, because Docker itself can take longer than `GOAL`."""
 
 
 def outage(site: ComposeSite, service: str) -> float:
@@ -29,8 +31,8 @@ def outage(site: ComposeSite, service: str) -> float:
     return max(later - earlier for earlier, later in pairwise(times))
 
 
-def main() -> None:
-    """Print the median outages and their ratio."""
+def main() -> int:
+    """Print the median outages and their ratio. Return the exit code, which is 1 if the goal is missed."""
     site = ComposeSite(f"{PREFIX}-benchmark", build_site(), FILES)
     try:
         site.up(web=2)
@@ -39,7 +41,8 @@ def main() -> None:
         site.remove()
     ours, plain = map(median, zip(*rounds, strict=True))
     print(f"gossip-lb: {ours:.2f} s (goal {GOAL:g} s), HAProxy: {plain:.2f} s, ratio {ours / plain:.1f}")
+    return 0 if ours <= max(GOAL, MAX_RATIO * plain) else 1
 
 
 if __name__ == "__main__":
-    main()
+    raise SystemExit(main())
