@@ -20,7 +20,8 @@ help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
 
 demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most); needs only Python and HAProxy
-	@command -v haproxy >/dev/null || { $(UNPACK) haproxy && { $(UNPACK) serf || echo "The demo runs without Serf."; }; }
+	@[ "$$(uname)" != Linux ] || command -v haproxy >/dev/null || \
+	  { $(UNPACK) haproxy && { $(UNPACK) serf || echo "The demo runs without Serf."; }; }
 	$(BIN)/gossip-lb demo
 
 quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python

@@ -1,9 +1,7 @@
 """Prepares the process for a command: SIGTERM, standard descriptors, output encoding and a fast exit."""
 
-import errno
 import gc
 import os
-import select
 import signal
 import sys
 from collections.abc import Callable
@@ -13,8 +11,6 @@ INTERRUPTED = 130
 """Exit code after Ctrl-C."""
 SIGNALLED = 128
 """What a shell adds to the number of the signal that ended a command."""
-UNSUPPORTED_SYSTEM = 2
-"""Exit code on an unsupported system. As with an invalid setting, restarting the program does not help."""
 
 
 def run_in_process(run: Callable[[], int]) -> int:
@@ -51,28 +47,6 @@ def _discard_unwritable_errors() -> None:
         sys.stderr.flush()
     except OSError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
-
-
-def run_on_linux(program: str, run: Callable[[], int]) -> int:
-    """Call `run` and return its exit code. On a system without epoll or eventfd, print an error instead."""
-    if _has_linux_calls():
-        return run()
-    sys.stderr.write(
-        f"{program}: this system ({sys.platform}) lacks epoll or eventfd: "
-        "run the program on Linux, for example in a container\n"
-    )
-    return UNSUPPORTED_SYSTEM
-
-
-def _has_linux_calls() -> bool:
-    try:
-        select.epoll().close()
-        os.close(os.eventfd(0))
-    except AttributeError:
-        return False
-    except OSError as error:
-        return error.errno != errno.ENOSYS  # other errors are reported when the call is really used
-    return True
 
 
 def _fill_closed_descriptors() -> None:

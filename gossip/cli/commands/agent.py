@@ -8,7 +8,6 @@ import click
 
 from gossip.cli.agent_help import CLUSTER_OPTIONS, COMMON_AGENT_OPTIONS, OTHER_AGENT_OPTIONS
 from gossip.cli.help import documented
-from gossip.cli.process import run_on_linux
 from gossip.cli.settings_flags import (
     SettingsCommand,
     config_files_option,
@@ -16,6 +15,7 @@ from gossip.cli.settings_flags import (
     setting_flags,
     variables_without_flag,
 )
+from gossip.system.linux import require_linux
 
 
 def _flags() -> Iterable[click.Parameter]:
@@ -99,9 +99,7 @@ def agent(
     """
     if print_config:
         return _print_config(flags, config_files)
-    return run_on_linux(
-        "gossip agent",
-        lambda: _run(
-            flags, config_files, wait_for_port, needs_address=wait_for_address, needs_accept=wait_for_accept
-        ),
+    require_linux()
+    return _run(
+        flags, config_files, wait_for_port, needs_address=wait_for_address, needs_accept=wait_for_accept
     )

@@ -12,6 +12,7 @@ from gossip.cli.output import format_option, report_progress, show_json
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError, ConfigError, os_reason
 from gossip.settings.duration import parse_duration
+from gossip.system.linux import require_linux
 
 if TYPE_CHECKING:
     from gossip.deploy.host import DeployHost
@@ -126,6 +127,7 @@ def deploy(*, command: Sequence[str], **flags: Any) -> int:  # noqa: ANN401
     COMMAND restarts or replaces the services. Hosts that deploy at the same time take turns. If COMMAND fails
     after it has replaced a service, or the new release is unhealthy, the service stays drained.
     """
+    require_linux()
     from gossip.deploy.deploy import deploy  # `gossip --help` must not pay for these imports
 
     return _run(deploy, flags, command)

@@ -4,7 +4,7 @@ import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
-from gossip.cli.process import run_on_linux
+from gossip.system.linux import require_linux
 
 
 @documented(
@@ -31,12 +31,9 @@ def run(*, command: tuple[str, ...]) -> int:
     COMMAND gets that signal. Other signals go to COMMAND at once. If COMMAND still listens 15s after a SIGINT
     or SIGQUIT that is not in GOSSIP_STOP_SIGNAL, the agent joins again.
     """
+    require_linux()
     if not command:
         raise click.UsageError("no command to run: write it after '--', or repeat the image's CMD")
+    from gossip.run.command import run_command
 
-    def start() -> int:
-        from gossip.run.command import run_command
-
-        return run_command(list(command))
-
-    return run_on_linux("gossip run", start)
+    return run_command(list(command))

@@ -104,3 +104,11 @@ def test_agent_loads_nothing_from_the_image_and_handlers_get_the_hidden_variable
         for package in ("libc6", "libssl3"):
             assert package in container.execute("cat", "/opt/gossip/licences/versions.txt")
             assert "Copyright" in container.execute("cat", f"/opt/gossip/licences/{package}.copyright")
+
+
+def test_interpreter_gets_the_variables_that_describe_the_processor(images: Images) -> None:
+    variables = {"OPENSSL_armcap=0", "OPENSSL_ia32cap=0"}
+    options = (*SERVICE, *KEY, *(f"--env={each}" for each in variables))
+    with started("none", *options, build_with_agent(images, "busybox")) as container:
+        eventually(lambda: BUNDLED_PYTHON in container.execute("cat", "/proc/1/cmdline"))
+        assert variables <= set(container.execute("cat", "/proc/1/environ").split("\0"))
