@@ -22,7 +22,7 @@ help:  ## list the targets
 demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most); needs only Python and HAProxy
 	@[ "$$(uname)" != Linux ] || command -v haproxy >/dev/null || \
 	  { $(UNPACK) haproxy && { $(UNPACK) serf || echo "The demo runs without Serf."; }; }
-	$(BIN)/gossip-lb demo
+	$(BIN)/gossip-lb demo $(ARGS)
 
 quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
 	@$(TOGETHER) check run-unit-tests

@@ -30,7 +30,7 @@ from gossip.text.escape import one_line
 from lb.daemon.daemon import open_daemon
 from lb.daemon.fast_start import digest_settings
 from lb.daemon.reloads import SettingsSource
-from lb.daemon.supervision import make_supervisor, stop_haproxy
+from lb.daemon.supervision import make_supervisor, require_own_sockets, stop_haproxy
 from lb.haproxy.api.client import HAProxy
 from lb.settings.loader import Settings, load_haproxy_access, load_settings
 from lb.state_files.lock import DirectoryLock
@@ -91,6 +91,8 @@ def main(
     try:
         settings = load(os.environ)
         check_ready_fd(settings.agent.ready_fd)
+        if settings.lb.start_haproxy:
+            require_own_sockets(settings.lb)
     except ConfigError as error:
         return refuse(PROGRAM, error)
     with logging_to_stderr(settings.agent.log_format, settings.agent.log_level) as handler:

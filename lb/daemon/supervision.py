@@ -1,11 +1,13 @@
 """Builds, from the settings, what starts and stops an HAProxy that gossip-lb supervises."""
 
+import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 import trio
 
+from gossip.errors import ConfigError
 from lb.daemon.fast_start import Start
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
@@ -13,6 +15,19 @@ from lb.haproxy.process.graceful_stop import terminate_when_idle, wait_for_worke
 from lb.haproxy.process.master_process import haproxy_command
 from lb.haproxy.process.supervisor import Supervisor
 from lb.settings.config import LbConfig
+
+
+def require_own_sockets(config: LbConfig) -> None:
+    """Raise ConfigError if HAProxy's sockets need another user's rights, as the default sockets need root."""
+    for socket in (config.sockets.master, config.sockets.admin):
+        existing = next(path for path in socket.absolute().parents if os.access(path, os.F_OK))
+        may_adopt = os.access(socket, os.W_OK)
+        if not may_adopt and not os.access(existing, os.W_OK, effective_ids=True):
+            raise ConfigError(
+                f"this user cannot create haproxy's socket {socket}: set --master-socket, --admin-socket and "
+                "--config-path to paths of your own and --listen to a port above 1023, "
+                f"or create the directory {socket.parent} for this user"
+            )
 
 
 async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:

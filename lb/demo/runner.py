@@ -3,6 +3,7 @@
 Its output is the introduction, the live screen for terminals, and the summary.
 """
 
+import os
 import shutil
 import signal
 import tempfile
@@ -21,7 +22,7 @@ from lb.demo.cluster import DemoCluster
 from lb.demo.load import Load, LoadTarget, Tally
 from lb.demo.log_reader import LogReader
 from lb.demo.sandbox import HTTP_PORT, NoFreeAddressesError, Sandbox, choose_block
-from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
+from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands, typed_name
 from lb.demo.timeline import Timeline, TimelineLine
 
 if TYPE_CHECKING:
@@ -45,8 +46,8 @@ crashes another and shuts down a third. The client never retries, and counts eve
 The demo takes about 20 s and removes everything that it starts. Press Ctrl-C to stop early.
 """
 NEXT_STEP = """
-Next: run 'gossip-lb demo --keep' to explore the running cluster,
-or follow docs/tutorial.md to set up your own hosts."""
+Next: follow docs/tutorial.md to set up your own hosts, or explore the running cluster with
+  {command}"""
 _STYLES = {"alive": "green", "leaving": "yellow", "left": "bright_black", "failed": "bold red"}
 
 
@@ -130,6 +131,11 @@ def summary(results: Sequence[SummaryRow], tally: Tally, updates: int, problems:
     return [*lines, *(f"DEMO FAILED: {problem}" for problem in problems)]
 
 
+def keep_command() -> str:
+    """Return the command for ``--keep``. Only make finds an HAProxy that ``make demo`` has unpacked."""
+    return "make demo ARGS=--keep" if "MAKELEVEL" in os.environ else f"{typed_name('gossip-lb')} demo --keep"
+
+
 def run_demo(*, keep: bool, rate: float, is_live: bool) -> int:
     """Run the demonstration; return 0 if everything went as expected, 1 if not, 130 after Ctrl-C."""
     if shutil.which("haproxy") is None:
@@ -191,7 +197,7 @@ class DemoRun:
             if keep:
                 await self._keep_running()
             elif not self._problems:
-                click.echo(NEXT_STEP)
+                click.echo(NEXT_STEP.format(command=keep_command()))
             nursery.cancel_scope.cancel()
 
     async def _run_under_load(self, nursery: trio.Nursery, rate: float) -> None:

@@ -4,7 +4,11 @@ Each step changes the cluster, waits until the load balancer has reacted, and re
 an expected result does not occur, the scenario stops, because later results would be meaningless.
 """
 
+import shlex
+import shutil
+import sys
 from collections.abc import Callable
+from pathlib import Path
 
 import trio
 from msgspec import Struct
@@ -207,12 +211,19 @@ class DemoScenario:
         raise ExpectationError(f"waited {STEP_TIMEOUT:.0f} s for {what}")
 
 
+def typed_name(program: str) -> str:
+    """Return how to call `program` in a shell, whose PATH may lack this virtual environment."""
+    installed = Path(sys.executable).with_name(program)
+    return shlex.quote(str(installed)) if installed.exists() else program
+
+
 def inspection_commands(cluster: DemoCluster) -> list[str]:
     """Return commands for inspecting the cluster that `--keep` leaves running."""
     sandbox = cluster.sandbox
+    site = f"http://{sandbox.lb_host}:{HTTP_PORT}/"
     return [
-        f"gossip members --rpc-addr {sandbox.lb_host}:{RPC_PORT}",
-        f"curl http://{sandbox.lb_host}:{HTTP_PORT}/",
+        f"{typed_name('gossip')} members --rpc-addr {sandbox.lb_host}:{RPC_PORT}",
+        f"curl {site}" if shutil.which("curl") else f"{site} (the site)",
         f"http://{sandbox.lb_host}:{STATS_PORT}/ (HAProxy's status page)",
         f"cat {sandbox.config}",
         f"tail -f {sandbox.log('lb')}",

@@ -17,13 +17,14 @@ from lb.demo.cluster import LB, ChildProcesses, DemoCluster
 from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.demo.log_reader import LogReader
-from lb.demo.runner import DemoRun, Screen, run_demo, summary
+from lb.demo.runner import DemoRun, Screen, keep_command, run_demo, summary
 from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
 from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
 from lb.demo.timeline import Timeline, TimelineLine
 from lb.demo.web import serve_until_signal
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from tests.integration.lb.demo.demo_harness import assert_no_process_is_left, demo, folder
+from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, Gate, GatedServer, free_port, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
 
@@ -434,7 +435,21 @@ async def test_scenario_skips_the_serf_step_without_serf(
 
 def test_inspection_commands_use_the_sandbox_addresses(tmp_path: Path) -> None:
     commands = inspection_commands(DemoCluster(Sandbox(9, tmp_path), LogReader(quiet())))
-    assert commands[0] == "gossip members --rpc-addr 127.0.9.1:7373"
+    assert commands[0].endswith(" members --rpc-addr 127.0.9.1:7373")
+    subprocess.run(["sh", "-c", f"{commands[0]} --help"], env={"PATH": os.defpath}, check=True)
+
+
+@pytest.mark.needs("make")
+@pytest.mark.parametrize("variables", [{}, {"MAKELEVEL": "1"}])
+def test_next_step_needs_no_virtual_environment_on_the_path(
+    variables: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "environ", variables)
+        command = keep_command().replace("--keep", "--help")
+    env = {"PATH": os.defpath, "MAKEFLAGS": "--dry-run"}
+    shown = subprocess.check_output(["sh", "-c", command], cwd=ROOT, env=env, text=True)
+    assert (".venv/bin/gossip-lb demo --help" if variables else "Usage: gossip-lb demo") in shown
 
 
 def test_summary_starts_with_the_request_count_and_lists_problems(tmp_path: Path) -> None:
