@@ -118,6 +118,29 @@ def test_filters_are_left_to_the_agent(agent, asked):
     assert body(asked) == MemberFilter("n.*", "alive|left", {"a": "1", "b": "x=y"})
 
 
+@pytest.mark.parametrize(("service", "names"), [("shop", ["a", "drained"]), ("sho.", []), ("", [])])
+def test_service_selects_its_members_by_the_exact_name(service, names, agent, capsys, monkeypatch):
+    tags = {"a": "svc.shop", "drained": "out.shop", "longer": "svc.shop2", "plain": "shop"}
+    listed = MemberList(tuple(member(name, {tag: "80"}) for name, tag in tags.items()))
+    monkeypatch.setitem(BODIES, "members-filtered", listed)
+    assert run(["members", "--service", service]) == 0
+    assert capsys.readouterr().out.split()[::4] == names
+
+
+@pytest.mark.parametrize(
+    ("status", "warns"), [("dead", 1), ("alive|down", 1), ("left|failed", 0), ("l.*", 0)]
+)
+def test_unknown_status_gets_a_warning_with_the_real_ones(status, warns, agent, capsys):
+    assert run(["members", "--status", status]) == 0
+    assert capsys.readouterr().err.count("alive, leaving, left, failed") == warns
+
+
+@pytest.mark.parametrize(("command", "has_json"), [("members", True), ("info", True), ("keygen", False)])
+def test_json_flag_gets_a_hint(command, has_json, capsys):
+    assert run([command, "--json"]) == 2
+    assert ("use --format json" in capsys.readouterr().err) == has_json
+
+
 def test_role_is_a_deprecated_filter_of_the_tag(agent, asked, capsys):
     assert run(["members", "-role=web"]) == 0
     assert body(asked) == MemberFilter("", "", {"role": "web"})

@@ -1,6 +1,7 @@
 """The Python API and its reference page list the same names."""
 
 import ast
+import asyncio
 import inspect
 import pydoc
 import re
@@ -66,3 +67,16 @@ def test_no_module_assigns_an_attribute_of_the_agent():
 def test_dir_and_help_show_the_lazy_public_names():
     assert set(gossip.__all__) <= set(dir(gossip))
     assert "open_agent(config" in pydoc.plain(pydoc.render_doc(gossip))
+
+
+def test_trio_agent_under_asyncio_names_the_right_function():
+    with pytest.raises(gossip.GossipError, match="use open_asyncio_agent"):
+        asyncio.run(gossip.open_agent(settings("a")).__aenter__())
+
+
+async def test_pages_example_lists_the_addresses_of_a_service():
+    (example,) = re.findall(r"```python\naddresses = (.*?)```", PAGE.read_text(), re.DOTALL)
+    async with gossip.open_agent(settings("a", services={"shop": "8001 127.0.0.9:8002"})) as agent:
+        addresses = eval(example, {"agent": agent, "gossip": gossip})
+        assert addresses == [f"{agent.members()[0].address.host}:8001", "127.0.0.9:8002"]
+        agent.stop()
