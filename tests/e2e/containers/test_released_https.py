@@ -177,7 +177,7 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
 
 
 @NEEDS_RIG
-def test_released_readme_site_upgrades_unchanged_and_then_takes_the_page_cookie(
+def test_released_readme_site_upgrades_unchanged_and_then_changes_its_cookie(
     images, compose_v2, tmp_path_factory, show
 ):
     released = build_released(images, tmp_path_factory.mktemp("released"), "agent", "haproxy")
@@ -211,13 +211,13 @@ def test_released_readme_site_upgrades_unchanged_and_then_takes_the_page_cookie(
         assert not failures
         assert set(typed(VERSIONS).split()) == {RELEASE}
 
-        assert clients.cookies_of_a_page() == {"server"}
+        assert clients.cookies_of_a_page() == {"page", "page.loading"}
         settings = project / "lb/lb.toml"
-        settings.write_text(settings.read_text().replace('sticky_cookie = "server"', 'page_cookie = "page"'))
+        settings.write_text(settings.read_text().replace('page_cookie = "page"', 'sticky_cookie = "server"'))
         with clients.during("change of the cookie") as failures:
             typed("docker compose exec haproxy gossip-lb reload")
         assert not failures
-        assert clients.cookies_of_a_page() == {"page", "page.loading"}
+        assert clients.cookies_of_a_page() == {"server"}
         assert authority.issued == 1
 
 
