@@ -50,7 +50,9 @@ class MemberTable:
     def add(self, member: Member) -> None:
         """Insert a new member at a random position in the ring."""
         self._insert(member)
-        self.list_address(member)
+        has_lost_address = member.is_gone and member.address in self.name_at
+        if not has_lost_address:
+            self.list_address(member)
 
     def drop(self, member: Member) -> None:
         """Remove `member`. This is safe in the middle of a probe round."""

@@ -50,15 +50,19 @@ class ReturnPings:
         """Ping the `failed` members. Acks for earlier rounds no longer count."""
         self._unanswered, self._push_pulls = {}, 0
         for name, address in failed.items():
-            seq = self._pings.new_seq()
-            self._unanswered[seq] = name, address
-            ping = self._pings.direct(seq, name)
-            member = self._table.by_name.get(name)
-            if member is None:
-                self._piggyback.send_alone(address, ping)
-            else:
-                suspect = Suspect(member.incarnation, name, self._table.me.name)
-                self._piggyback.send_to_member(member, (encode(suspect), ping))
+            self._unanswered[self.send(name, address)] = name, address
+
+    def send(self, name: str, address: Address) -> int:
+        """Ping one member, and ask it to refute if it is in the table. Return the ping's sequence number."""
+        seq = self._pings.new_seq()
+        ping = self._pings.direct(seq, name)
+        member = self._table.by_name.get(name)
+        if member is None:
+            self._piggyback.send_alone(address, ping)
+        else:
+            suspect = Suspect(member.incarnation, name, self._table.me.name)
+            self._piggyback.send_to_member(member, (encode(suspect), ping))
+        return seq
 
     def receive_ack(self, seq: int) -> None:
         """Start a push/pull if `seq` belongs to a ping of the current round."""

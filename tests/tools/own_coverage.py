@@ -16,7 +16,9 @@ ROOT = Path(__file__).resolve().parents[2]
 AREAS = {
     "tests/unit/wire": ["gossip/wire/*"],
     "tests/unit/swim": ["gossip/swim/*"],
-    "tests/unit/serf tests/unit/sim/test_balancer_search.py": ["gossip/serf/*"],
+    "tests/unit/serf tests/unit/sim/test_balancer_search.py tests/unit/sim/test_resumed_host.py": [
+        "gossip/serf/*"
+    ],
     "tests/unit/agent": [
         "gossip/agent/config/image_defaults.py",
         "gossip/agent/diagnosis/flapping.py",

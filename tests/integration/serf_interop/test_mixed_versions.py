@@ -1,9 +1,11 @@
 """Changes spread in both directions between this version, releases with slower gossip, and Serf."""
 
 import signal
+import time
 
 import pytest
 
+from gossip.swim.config import SwimConfig
 from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
 from tests.support.releases import LAST_RELEASE, releases_since
@@ -42,3 +44,28 @@ def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_
         assert agent.wait(GOSSIP) == 0
     expected = {agent.name: "alive" for agent in staying} | {agent.name: "left" for agent in leaving}
     eventually(lambda: all(agent.statuses() == expected for agent in staying), GOSSIP, "three to have left")
+
+
+@pytest.mark.system
+def test_serf_and_the_last_release_rejoin_after_swim_has_forgotten_their_leave(cluster, tmp_path):
+    seed = cluster.start(OURS, "seed", "-profile=local")
+    witness = cluster.start(SERF, "witness", f"-join={seed.host}")
+    returning = {}
+    for name, program in {"serf": SERF, "released": program_of(LAST_RELEASE, tmp_path / "released")}.items():
+        snapshot = [f"-snapshot={tmp_path / name}.snap", "-rejoin"]
+        returning[name] = [f"-join={seed.host}"]
+        returning[f"{name}-snapshot"] = snapshot
+        cluster.start(program, name, f"-join={seed.host}")
+        cluster.start(program, f"{name}-snapshot", f"-join={seed.host}", *snapshot)
+    old = cluster.all[2:]
+    for agent in old:  # Serf's next run then starts below its last incarnation
+        assert agent.run("tags", "-set", "run=1").returncode == 0
+    eventually(lambda: agree(cluster.all), what="the same tags everywhere")
+    for agent in old:
+        agent.signal(signal.SIGINT)
+    for agent in old:
+        assert agent.wait(GOSSIP) == 0
+    time.sleep(SwimConfig.local().gossip_to_the_dead + 5)  # no command shows SWIM's own table
+
+    new = [cluster.start(each.program, each.name, *returning[each.name], host=each.host) for each in old]
+    eventually(lambda: agree([seed, witness, *new]), 90, "all members to be alive again")

@@ -57,6 +57,7 @@ def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule()
         check_names=False,
         seek_balancer=False,
         tolerate_clocks=False,
+        recall_departures=False,
         suspicion_mult=5,
         confirmations=3,
         memberlist_gossip=True,

@@ -5,7 +5,7 @@ import pytest
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import Effect, MemberEvent, MemberFailed
 from gossip.serf.members import MemberStatus
-from gossip.serf.roster import REAP, PruneDue, Roster
+from gossip.serf.roster import MAX_REAPED, REAP, PruneDue, Roster
 from gossip.swim.config import SwimConfig
 from gossip.swim.evidence import Evidence
 from gossip.swim.timers import Deadlines
@@ -425,3 +425,13 @@ def test_members_are_counted_by_status():
     assert [m.name for m in harness.roster.with_status(FAILED)] == ["n3", "n4"]
     assert [m.name for m in harness.roster.gone_members()] == ["n2", "n3", "n4"]
     assert harness.roster.members["n3"].address == address_of("n3")
+
+
+def test_only_the_latest_pruned_members_are_still_known_to_have_departed():
+    harness = Harness(SerfConfig(swim=SwimConfig.lan()))
+    for number in range(MAX_REAPED + 1):
+        harness.put(f"n{number}", FAILED)
+        harness.roster.leave_intent(LeaveIntent(6, f"n{number}", prune=True), 0.0)
+    assert not harness.roster.members
+    assert harness.roster.departed("n0") is None
+    assert harness.roster.departed("n1").status is LEFT

@@ -77,6 +77,7 @@ def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
         check_names=True,
         seek_balancer=True,
         tolerate_clocks=True,
+        recall_departures=True,
         verifiers=VERIFIERS,
         fast_gossip_rate=2,
         direct_rate=2560,
