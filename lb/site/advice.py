@@ -21,6 +21,7 @@ def advise(site: Site) -> Iterator[Finding]:
     yield from _check_routes(site.settings.routes)
     yield from _check_protected_paths(site)
     yield from _check_redirect_hosts(site)
+    yield from _check_cookie_names(site)
     yield from _check_protocols(parse_config(site.renderer.render(plan)), site.settings.backends)
     yield from (Finding(note, is_warning=True) for note in waiting_notes(site.renderer, plan))
 
@@ -78,6 +79,16 @@ def _check_redirect_hosts(site: Site) -> Iterator[Finding]:
         if not site.certificates.found.covers(host):
             what = f"a redirect leads to {host}, which has no route of its own and so gets no certificate"
             yield Finding(what, notes=(f'if this site serves it, add the route "{host}"',), is_warning=True)
+
+
+def _check_cookie_names(site: Site) -> Iterator[Finding]:
+    """Warn about the name that the README of 0.8.0 has advised."""
+    render = site.settings.render
+    for name in site.settings.backends:
+        table = render.settings_of(name)
+        if "page" in (table.page_cookie, table.sticky_cookie):
+            what = f'the cookie "page" of backend {name} can override the parameter "page" in PHP'
+            yield Finding(what, notes=('rename the cookie to "gossip_page"',), is_warning=True)
 
 
 def _check_protocols(rendered: ParsedConfig, backends: Sequence[str]) -> Iterator[Finding]:
