@@ -11,6 +11,7 @@ from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
 from gossip.settings.lenient import bare
+from gossip.system.safe_read import check_mount
 
 SETTINGS_DIR = "GOSSIP_SETTINGS_DIR"
 CONFIG_FILE = "GOSSIP_CONFIG_FILE"
@@ -58,6 +59,7 @@ def check_not_removed(before: Path | None, now: Path | None) -> None:
     """
     if before is None or now is not None:
         return
+    check_mount(before)
     try:
         before.lstat()
     except OSError as error:

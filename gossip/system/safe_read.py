@@ -8,6 +8,7 @@ import codecs
 import os
 import re
 import stat
+from contextlib import suppress
 from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
@@ -47,12 +48,23 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
                 raise ConfigError(f"cannot read {purpose} {path}: not a regular file")
             content = file.read(limit + 1)
     except OSError as error:
+        check_mount(path)
         raise ConfigError(f"cannot read {purpose} {path}: {os_reason(error)}") from None
     except ValueError:
         raise ConfigError(f"cannot read {purpose} {str(path)!r}: a null byte in the path") from None
     if len(content) > limit:
         raise ConfigError(f"cannot read {purpose} {path}: longer than {limit} bytes")
     return content
+
+
+def check_mount(path: Path) -> None:
+    """Raise `ConfigError` if `path` is in a deleted directory. A mount never shows the replacement."""
+    with suppress(OSError):
+        if path.parent.stat().st_nlink == 0:
+            raise ConfigError(
+                f"cannot read {path}: its mounted directory was deleted: "
+                "restore the directory, and then restart the container"
+            )
 
 
 def read_or_empty(path: Path, limit: int = MAX_FILE_BYTES) -> bytes:

@@ -27,7 +27,7 @@ from lb.status.command_results import (
     RollbackResult,
     UnfreezeResult,
 )
-from lb.status.lost_passwords import warn_about_lost_passwords
+from lb.status.lost_passwords import warn_about_lost_passwords, warn_about_old_passwords
 from lb.status.outcome import Outcomes
 
 log = logging.getLogger("lb")
@@ -114,9 +114,9 @@ class CommandHandlers:
             problem = await self._restore(DesiredConfig(config, reason))
         except SwapError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot roll back, and nothing has changed: {error}")
-        warnings = warn_about_lost_passwords(
-            running, config, "'gossip-lb unfreeze' applies the settings again"
-        )
+        do = "'gossip-lb unfreeze' applies the settings again"
+        warnings = warn_about_lost_passwords(running, config, do)
+        warnings += warn_about_old_passwords(running, config, do)
         if problem:
             message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
             return error_response(HTTPStatus.CONFLICT, "; ".join((message, *warnings)))

@@ -79,11 +79,7 @@ def make_renderer(
         _read_pages(render, previous, warnings),
         reads_log=config.start_haproxy or IS_IN_IMAGE,
     )
-    renderer = Renderer(render, template, host)
-    warnings += (
-        f"{key} has no effect: {config.template} does not print it" for key in renderer.unused_keys()
-    )
-    return renderer, tuple(warnings)
+    return Renderer(render, template, host), tuple(warnings)
 
 
 def _keep_working_checks(

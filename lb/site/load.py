@@ -74,6 +74,8 @@ def prepare_site(
             warnings += service.check(wanted)
             certificates = service.prepare(wanted)
         renderer = generated.with_https(https_of(settings, certificates))
+        for key in renderer.unused_keys(settings.backends):
+            warnings += (f"{key} has no effect: {settings.template} does not print it",)
     else:
         files = find_files(settings, previous)
         renderer, warnings = _user_config_renderer(settings, mode.user_config, files, mode.digest_variable)

@@ -1,9 +1,9 @@
-"""Warns if a change of haproxy.cfg removes a password. It compares the files, not the settings."""
+"""Warns if a change of haproxy.cfg removes or restores a password. It compares files, not settings."""
 
 import logging
 
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.render.basic_auth import WHOLE_BACKEND, protected_paths
+from lb.haproxy.render.basic_auth import WHOLE_BACKEND, password_digests, protected_paths
 from lb.haproxy.render.routes import is_below
 
 log = logging.getLogger("lb")
@@ -29,4 +29,15 @@ def warn_about_lost_passwords(
         extra = {"backend": name, "paths": paths, "do": do}
         log.warning("the new configuration removes a password", extra=extra)
         warnings.append(f"the new configuration removes the password of backend {name} from {paths}; {do}")
+    return tuple(warnings)
+
+
+def warn_about_old_passwords(before: ParsedConfig | None, older: ParsedConfig, do: str) -> tuple[str, ...]:
+    """Log each backend where `older` admits credentials that `before` rejects, and return the warnings."""
+    warnings = []
+    for name, proxy in before.proxies.items() if before else ():
+        current = password_digests(proxy)
+        if current and password_digests(older.proxies.get(name)) - current:
+            log.warning("the rollback restores an earlier password", extra={"backend": name, "do": do})
+            warnings.append(f"the rollback restores an earlier password of backend {name}; {do}")
     return tuple(warnings)

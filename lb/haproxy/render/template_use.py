@@ -96,22 +96,37 @@ def _other_value(value: object) -> object:
     return _Unreadable()
 
 
-def check_support(config: RenderConfig, template: TemplateUse) -> None:
-    """Raise `ConfigError` for a setting that must take effect, and that the `template` ignores."""
+def check_support(config: RenderConfig, template: TemplateUse, text: str) -> list[str]:
+    """Return the settings that must take effect, but whose lines the operator has disabled in `text`.
+
+    Raises:
+        ConfigError: the template ignores a password, or does not even mention a setting's variable.
+    """
+    disabled = []
     if config.routes:
+        lookup = ("route_lookup", "route_table")
         needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
-        needed = ("route_lookup", "route_table") if needs_lookup else ("config.routes",)
+        needed = lookup if needs_lookup else ("config.routes",)
         if not all(map(template.uses, needed)):
-            raise ConfigError(
-                f"routes have no effect on the template: use route_lookup and route_table {_SEE_EXAMPLE}, "
-                "or remove the routes"
-            )
+            is_mentioned = all(name in text for name in needed) or all(name in text for name in lookup)
+            if not is_mentioned:
+                raise ConfigError(
+                    f"routes have no effect on the template: use {' and '.join(lookup)} {_SEE_EXAMPLE}, "
+                    "or remove the routes"
+                )
+            disabled.append("[lb.routes]")
     for setting, key, variable, backend in _essential_settings(config):
-        if not template.uses_key(key, variable, backend):
+        if template.uses_key(key, variable, backend):
+            continue
+        printed_by = key.printed_by or variable
+        is_mentioned = printed_by in text or variable in text
+        if key.is_secret or not is_mentioned:
             raise ConfigError(
-                f"{setting} has no effect on the template: use {key.printed_by or variable} {_SEE_EXAMPLE}, "
+                f"{setting} has no effect on the template: use {printed_by} {_SEE_EXAMPLE}, "
                 "or remove the setting"
             )
+        disabled.append(setting)
+    return disabled
 
 
 def unused_keys(config: RenderConfig, template: TemplateUse) -> list[str]:

@@ -127,6 +127,12 @@ class DockerHost:
                 self._namespaces.end()
                 self._namespaces = None
 
+    def replace_disk(self) -> None:
+        """Boot again without any image, container or volume."""
+        self.power_off()
+        run([*self._rig.switch.enter("mount"), "rm", "-r", f"{self._rig.folder}/disks/{self.name}"])
+        self.power_on()
+
     def _write_settings(self, *, live_restore: bool) -> None:
         settings = {
             "hosts": ["unix:///var/run/docker.sock", f"unix://{self.socket}"],

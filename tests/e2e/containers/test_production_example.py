@@ -76,6 +76,15 @@ class Shop:
                 time.sleep(90 / RATE_LIMIT)  # stays below the limit
             update.result()
 
+    def move(self) -> None:
+        """Replace the host with an empty one at the same address, which gets only the backup."""
+        back_up, restore = blocks(PAGE, "Back up or move the site")
+        self.type(back_up)
+        self._rig.hosts[0].replace_disk()
+        shutil.rmtree(self._folder)
+        self._folder.mkdir()
+        self.type(restore)
+
 
 @pytest.fixture(scope="module")
 def shop(images, compose_v2, tmp_path_factory) -> Iterator[Shop]:
@@ -120,7 +129,7 @@ def test_every_service_encrypts_its_gossip(shop):
 def test_health_checks_pass_and_nothing_warns(shop):
     check = shop.type("docker compose exec -T haproxy gossip-lb check")
     assert f"2 of 2 servers pass the health check 'GET /healthz' (Host: {SHOP})" in check
-    assert "WARN" not in check
+    assert "warn" not in check.lower()
     assert shop.type("docker compose exec -T haproxy gossip-lb status").startswith("OK")
 
 
@@ -155,3 +164,41 @@ def test_rate_limit_stops_only_the_pages_of_one_address(shop):
     assert "429" in statuses
     assert shop.get(shop.old_stylesheet, other).status == 200
     assert shop.get(URL).status == 200
+
+
+@pytest.mark.soak
+def test_emergency_rollback_ends_the_errors_of_three_replicas(shop, show):
+    shop.type("sed -i 's/replicas: 2/replicas: 3/' compose.yaml; printf bad-basket >release")
+    shop.type("echo RELEASE=3 >>.env; docker compose build web; docker compose up -d")
+    eventually(lambda: shop.get(f"{URL}/basket").status == 500, 120, "the bad release serves", interval=1)
+    _, emergency = blocks(PAGE, "Roll back")
+    began, statuses = time.monotonic(), []
+    with ThreadPoolExecutor() as pool:
+        rollback = pool.submit(shop.type, emergency)
+        while not rollback.done():
+            statuses.append(shop.get(f"{URL}/basket").status)
+            time.sleep(90 / RATE_LIMIT)
+        rollback.result()
+    assert {shop.get(f"{URL}/basket").headers["x-release"] for _ in range(6)} == {"1"}
+    show(f"release 1 serves after {time.monotonic() - began:.0f} s")
+    assert set(statuses) <= {200, 500}
+
+
+@pytest.mark.soak
+def test_moved_site_keeps_its_release_certificate_and_static_files(shop):
+    def facts() -> tuple[str | None, ...]:
+        certificate = shop.type(f"{shop.curl} -o /dev/null -w '%{{certs}}' {URL}")
+        return shop.get(URL).headers.get("x-release"), certificate, shop.get(shop.old_stylesheet).body
+
+    before = facts()
+    shop.type("printf bad-page >release")
+    shop.move()
+    eventually(lambda: facts() == before, 120, lambda: str(facts()), interval=1)
+
+
+@pytest.mark.soak
+def test_restored_settings_directory_needs_the_advised_restart(shop):
+    reload = "docker compose exec -T haproxy gossip-lb reload"
+    assert "restart the container" in shop.type(f"cp -a lb copy; rm -r lb; mv copy lb; ! {reload} 2>&1")
+    shop.type("docker compose restart haproxy")
+    eventually(lambda: shop.type(reload), 120, "the reload succeeds", interval=1)

@@ -140,3 +140,38 @@ def test_advice_for_forgotten_files_keeps_their_settings(site: Site) -> None:
     (command,) = advice
     assert "replaced 1 of 1 containers of web, but nothing has changed" in site.sh(f"{command} 2>&1")
     assert "DATABASE=production" in site.containers()[0]["Config"]["Env"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("site", [pytest.param("v1", marks=NEEDS_V1), "v2", "v5"], indirect=True)
+def test_changed_network_stops_no_container(site: Site) -> None:
+    site.put_into("healthy")
+    site.sh("""sed -i 's/"internal"/"driver_opts": {"com.docker.network.driver.mtu": "1400"}, &/' *.yaml""")
+    with pytest.raises(EngineError, match=r"a network of web has changed|needs to be recreated"):
+        site.sh(UPDATE)
+    for container in site.containers():
+        site.sh(f"docker exec {container['Id']} gossip ready --wait 2m")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("site", ["v2", "v5"], indirect=True)
+@pytest.mark.parametrize(
+    "start",
+    [
+        "docker compose -f deploy/site.yaml",
+        "rm deploy/.env; docker compose -f deploy/site.yaml",
+        "docker compose -f deploy/site.yaml --project-directory .",
+        "COMPOSE_FILE=deploy/site.yaml docker compose",
+    ],
+    ids=["flag", "flag-without-env", "project-directory", "variable"],
+)
+def test_advice_keeps_the_environment_file_and_the_directory_of_the_start(site: Site, start: str) -> None:
+    site.sh(f"""
+        mkdir deploy; cp app.py deploy
+        sed 's/"FAULT"/"DATABASE=${{DATABASE:-default}}"/' compose.yaml >deploy/site.yaml; rm compose.yaml
+        echo DATABASE=outer >.env; echo DATABASE=inner >deploy/.env
+        {start} up -d --scale web=1""")
+    with pytest.raises(EngineError, match="run: COMPOSE_PROJECT_NAME") as refusal:
+        site.sh(UPDATE)
+    command = str(refusal.value).partition("run: ")[2].strip()
+    assert "replaced 1 of 1 containers of web, but nothing has changed" in site.sh(f"{command} 2>&1")

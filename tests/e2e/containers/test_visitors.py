@@ -144,6 +144,7 @@ def test_site_serves_after_update_is_killed_and_the_next_update_succeeds(shop, s
 
 def test_no_page_breaks_with_the_recipe_for_static_files(shop, show):
     dockerfile, override, publish, route = blocks(COMPOSE_PAGE, "Serve the static files of all releases")
+    publish = publish.replace("shop:1", f"{shop.site.name}-web")  # the README's site has no tags
     shop.append("static.Dockerfile", dockerfile)
     shop.append("compose.override.yaml", override)
     shop.build("1")

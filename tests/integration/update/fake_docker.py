@@ -31,6 +31,7 @@ echo >&3
 read -r -N 65536 script <&3
 eval "$script"
 """
+DEFAULT_FILES = ("compose.yaml", "docker-compose.yml", "compose.override.yaml", "docker-compose.override.yml")
 COMMANDS = {"0.2": {"undrain"}, "0.6": {"undrain", "ready"}, "0.7": {"drain", "undrain", "ready", "admit"}}
 
 
@@ -231,9 +232,7 @@ class FakeDocker:
     def _compose(self, project: str, files: str, env_files: str, *arguments: str) -> str:
         if arguments[0] == "--env-file":
             return self._compose(project, files, *arguments[1:])
-        defaults = [
-            name for name in ("compose.yaml", "compose.override.yaml") if (self.directory / name).exists()
-        ]
+        defaults = [name for name in DEFAULT_FILES if (self.directory / name).exists()]
         paths = [self.directory / name for name in (files.split(":") if files else defaults)]
         env_paths = [self.directory / name for name in env_files.split(",") if name]
         settings = "".join(path.read_text() for path in paths + env_paths)

@@ -109,6 +109,7 @@ def test_rejected_release_is_removed_with_a_reason_and_changes_nothing(docker, r
     assert code == exit_code
     assert reason in output
     assert "the application's log" in output
+    assert "Only 1 of 2 are running" in output
     assert {each.name: each.status for each in docker.containers} == {
         "shop-web-1": "running",
         "shop-web-2": "exited",
@@ -232,6 +233,28 @@ def test_checkout_may_move(docker, tmp_path, copy):
     copy(docker.directory, tmp_path / "current")
     docker.directory = tmp_path / "current"
     assert "started with" not in succeed(docker)
+
+
+@pytest.mark.parametrize("kind", ["", ".override"])
+def test_new_checkout_may_give_a_file_another_default_name(docker, tmp_path, kind):
+    old, new = f"docker-compose{kind}.yml", f"compose{kind}.yaml"
+    (docker.directory / new).unlink(missing_ok=True)
+    docker.write(old, "user: old")
+    docker.up("running")
+    docker.directory = shutil.copytree(docker.directory, tmp_path / "next", ignore=lambda *_: [old])
+    docker.write(new, "user: new")
+    assert "warning" not in succeed(docker)
+    assert "user: new" in docker.containers[0].settings
+
+
+def test_file_that_only_another_checkout_has_is_missed_but_not_advised(docker, tmp_path):
+    docker.write("prod.yaml", "user: production")
+    docker.up("running", files=PRODUCTION)
+    docker.directory = shutil.copytree(docker.directory, tmp_path / "next", ignore=lambda *_: ["prod.yaml"])
+    code, output = docker.update()
+    assert (code, docker.events) == (2, [])
+    assert "would lose the settings" in output
+    assert "COMPOSE_FILE=" not in output
 
 
 def test_override_file_that_the_start_has_skipped_must_be_named(docker):

@@ -85,7 +85,7 @@ class ConfiguredSite(ExitStack):
         output = self.enter_context(self.log.open("w"))
         self.run(["haproxy", "-db", "-f", config.target], self.port, stdout=output, stderr=output)
         warnings = [line for line in self.log.read_text().splitlines() if "parsing [" in line]
-        assert all("placed after a 'use-server'" in line for line in warnings), warnings
+        assert not warnings
 
     def get(self, target, *headers, host="example.com", source=HOST, port=None):
         """Send `target` as it is written, and return the response with its `body`."""

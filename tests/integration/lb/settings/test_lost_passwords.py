@@ -1,5 +1,6 @@
 """However a protected site loses its settings, the password stays, or the operator gets a warning."""
 
+import os
 import shutil
 from collections.abc import Callable
 from contextlib import closing
@@ -152,6 +153,28 @@ def test_each_command_that_removes_the_password_says_so(balancer):
         removals += status == ADMITS
         expect(balancer, status, removals=removals)
         assert (SHOWN in balancer.status()) is (status == ASKS)
+
+
+def test_rollback_warns_only_if_it_restores_a_replaced_password(balancer):
+    file = start(balancer, PROTECTED)
+    for old, new, warns in (("server", "other", False), ("sesame", "rotated", True)):
+        file.write_text(PROTECTED.replace(old, new))
+        assert "password" not in output_of(balancer, "reload")
+        assert ("restores an earlier password of backend web" in output_of(balancer, "rollback")) is warns
+        assert "password" not in output_of(balancer, "unfreeze")
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_reload_from_a_deleted_and_restored_directory_advises_a_restart(balancer, is_named):
+    file = start(balancer, PROTECTED, is_named=is_named)
+    file.unlink()
+    assert "restart the container" not in output_of(balancer, "reload")
+    mounted = os.open(file.parent, os.O_RDONLY)  # like a mount, a descriptor keeps the deleted directory
+    file.parent.rmdir()
+    file.parent.symlink_to(f"/proc/{os.getpid()}/fd/{mounted}")
+    output = output_of(balancer, "reload")
+    os.close(mounted)
+    assert "restart the container" in output
 
 
 @pytest.mark.parametrize("stored_as", ["haproxy.cfg", GOOD_NAME])

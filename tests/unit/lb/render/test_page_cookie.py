@@ -68,3 +68,10 @@ def test_template_must_print_the_rule_that_follows_the_cookie():
     template = default_template().replace("backend.cookie_server_rules", "[]")
     with pytest.raises(ConfigError, match="page_cookie has no effect on the template"):
         Renderer(RenderConfig(**PAGE), template).render(PLAN)
+
+
+@pytest.mark.parametrize(("line", "rules_above"), [("http-request deny", 0), ("use-server a if TRUE", 2)])
+def test_server_rules_precede_only_the_server_rules_of_the_operator(line, rules_above):
+    config = RenderConfig(backend={"api": BackendSettings(lines=(line,), **PAGE)})
+    backend = Renderer(config).render(PLAN).decode().partition("\nbackend api")[2]
+    assert backend.partition(line)[0].count("use-server") == rules_above

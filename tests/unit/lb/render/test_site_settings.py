@@ -469,3 +469,10 @@ def test_a_template_without_the_check_interval_accepts_the_present_and_the_old_d
 def test_a_parsed_haproxy_table_keeps_its_written_keys() -> None:
     config = parse_haproxy_table({"balance": "first"})
     assert parse_haproxy_table(config).written_keys == ("balance",)
+
+
+def test_a_template_whose_lines_are_commented_out_runs_with_a_warning(tmp_path):
+    (tmp_path / "own.j2").write_text(default_template().replace("timeout {{", "# timeout {{"))
+    text = f'[lb]\ntemplate = "{tmp_path}/own.j2"\n[lb.backend.web]\ntimeout_tunnel = "7s"\n'
+    (warning,) = prepare_site(load(tmp_path, text), FileOnDisk(None, None)).warnings
+    assert warning.startswith("timeout_tunnel in [lb.backend.web] has no effect")

@@ -32,9 +32,19 @@ def edited(old, new):
         "{% if backend.name == 'web' %}\n" + LOOP + "{% endif %}\n",
     ],
 )
-def test_template_that_drops_an_address_list_is_rejected(loop):
+def test_disabled_address_list_is_reported(loop):
+    assert Renderer(RESTRICTED, edited(LOOP, loop)).unused_keys() == ["lines in [lb.backend.api]"]
+
+
+def test_disabled_password_is_rejected():
+    config = RenderConfig(backend={"api": BackendSettings(basic_auth=("a:b",))})
+    with pytest.raises(ConfigError, match=r"basic_auth in .* has no effect"):
+        Renderer(config, edited("{{ rule|", "# {{ rule|"))
+
+
+def test_template_without_the_variable_of_an_address_list_is_rejected():
     with pytest.raises(ConfigError, match=r"lines in \[lb.backend.api\] has no effect"):
-        Renderer(RESTRICTED, edited(LOOP, loop))
+        Renderer(RESTRICTED, edited(LOOP, ""))
 
 
 def test_template_may_spell_a_variable_differently():
@@ -54,8 +64,10 @@ def test_routes_and_timeouts_need_their_variables():
     config = RenderConfig(backend={"api": BackendSettings(timeout_server="9s")})
     config = with_routes(config, parse_routes({"/api": "api"}, ["api"]))
     assert b"timeout server 9s" in Renderer(config, default_template() + "# edited\n").render(PLAN)
-    with pytest.raises(ConfigError, match="timeout_server in"):
-        Renderer(config, edited("timeout {{ name }}", "# timeout {{ name }}"))
+    for line, key in (("timeout {{ name", "timeout_server in [lb.backend.api]"), ("{{ rule|", "[lb.routes]")):
+        renderer = Renderer(config, edited(line, f"# {line}"))
+        assert renderer.render(PLAN)
+        assert renderer.unused_keys() == [key]
 
 
 def test_template_is_judged_with_a_sample_backend_if_the_settings_name_none():
