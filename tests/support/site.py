@@ -157,6 +157,15 @@ class Host(Member):
         what = f"the application's port on {self.name}"
         eventually(lambda: accepts_connections(self.address, APPLICATION_PORT), TIMEOUT, what)
 
+    def serve_with_agent(self, *command: str) -> None:
+        """Start a program under `gossip run`, which becomes `daemon`, and wait until the agent responds."""
+        for flag, value in self.flags.items():
+            name = "SERVICES" if flag == "service" else flag.upper().replace("-", "_")
+            self.env[f"GOSSIP_{name}"] = ",".join(value) if isinstance(value, list) else str(value)
+        # `env` prevents a fork. `gossip run` derives the agent's command from its own command line.
+        self.daemon = self.spawn(["env", *self.program, "run", "--", *command], "daemon.log")
+        eventually(self.members, TIMEOUT, self.log)
+
     def _responds(self) -> bool:
         """Return whether the application sends an HTTP response, with any status."""
         connection = HTTPConnection(self.address, APPLICATION_PORT, timeout=TIMEOUT)
@@ -411,16 +420,23 @@ class Site:
         address: str = "",
     ) -> Host:
         """Start an application and an agent that advertises it. `env` configures `django_site`."""
+        host = self.new_host(name, flags, program, address)
+        host.env |= env or {}
+        host.start(application)
+        return host
+
+    def new_host(
+        self, name: str = "", flags: Flags | None = None, program: Sequence[str] = OURS, address: str = ""
+    ) -> Host:
+        """Add a host's machine, on which nothing runs yet."""
         number = len(self.hosts)
         name = name or f"web-{number + 1}"
         flags = {"retry-join": self._seeds(), "service": f"web={APPLICATION_PORT}", **(flags or {})}
         address = address or f"{self.block}.{FIRST_HOST + number}"
         # A host's name may be any text, so it cannot name the directory.
         host = Host(name, address, self.folder / f"host-{number + 1}", program, flags)
-        host.env |= env or {}
         self.hosts.append(host)
         self._cleanup.callback(host.stop)
-        host.start(application)
         return host
 
     def add_hosts(self, count: int, flags: Flags | None = None, **options: Any) -> list[Host]:

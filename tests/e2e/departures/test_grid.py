@@ -1,0 +1,39 @@
+"""A planned departure fails no request. A crash fails only the POSTs that the dead server had received."""
+
+import pytest
+
+from tests.e2e.departures.grid import ALL_CELLS, Cell, Cookie, Departure, pairwise_cells
+from tests.e2e.departures.trial import Trial, haproxy_folder
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(300)]
+
+QUICK_CELLS = [
+    Cell(Cookie.STICKY, Departure.CRASH),
+    Cell(Cookie.STICKY, Departure.STOP),
+    Cell(Cookie.PAGE, Departure.STOP, waits=True),
+]
+
+
+def cases(level, cells):
+    for cell in cells:
+        marks = [] if level == "quick" else [getattr(pytest.mark, level)]
+        if cell.haproxy != "default":
+            marks.append(pytest.mark.needs(str(haproxy_folder(cell.haproxy) / "haproxy")))
+        yield pytest.param(cell, id=f"{level}-{cell}", marks=marks)
+
+
+@pytest.mark.parametrize(
+    "cell", [*cases("quick", QUICK_CELLS), *cases("system", pairwise_cells()), *cases("soak", ALL_CELLS)]
+)
+def test_server_departs_and_returns_without_an_avoidable_failure(site, cell):
+    trial = Trial(site, cell)
+    with trial.load() as load:
+        trial.wait_until_host_serves(load, "POST")
+        with trial.watching_for_reopening() as reopened:
+            trial.depart()
+            load.wait_for(20)
+        assert not trial.worker_crashes()
+        trial.come_back()
+        trial.wait_until_host_serves(load)
+    assert not trial.avoidable_failures(load), str(load)
+    assert not reopened
