@@ -86,12 +86,7 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
             if name.backend in change.dynamic_cookie_backends
             else ""
         )
-        line += f";enable health {name}" if "check" in new.options else ""
-        line += f";{_enable_agent(name)}" if "agent-check" in new.options else ""
-        line += f";set server {name} state {new.state}"
-        has_time = name.backend in serving or name.backend in change.waiting_backends
-        waits_for_check = "check" in new.options and new.state is AdminState.READY and has_time
-        yield f"{line};set server {name} health down" if waits_for_check else line
+        yield f"{line};{start_command(new, change, serving)}"
     for backend in sorted(
         change.dynamic_cookie_backends - {new.address.name.backend for new in change.added}
     ):
@@ -100,6 +95,17 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
         yield f"set server {require_safe_name(moved.name)} addr {moved.host} port {moved.port}"
     for name, weight in change.weighted:
         yield f"set server {require_safe_name(name)} weight {weight}"
+
+
+def start_command(new: NewServer, change: ServerChange, serving: Container[str]) -> str:
+    """Return the line that ends the maintenance of a server that `change` adds. See `commands`."""
+    name = require_safe_name(new.address.name)
+    line = f"enable health {name};" if "check" in new.options else ""
+    line += f"{_enable_agent(name)};" if "agent-check" in new.options else ""
+    line += f"set server {name} state {new.state}"
+    has_time = name.backend in serving or name.backend in change.waiting_backends
+    waits_for_check = "check" in new.options and new.state is AdminState.READY and has_time
+    return f"{line};set server {name} health down" if waits_for_check else line
 
 
 def enable_checks(name: ServerName) -> str:
@@ -115,7 +121,7 @@ def _enable_agent(name: ServerName) -> str:
 def update_instead_of_add(readded: Collection[NewServer], change: ServerChange) -> ServerChange:
     """Return `change` with address and weight updates in place of ``add server`` for `readded` servers.
 
-    These servers were removed earlier, but the worker still has them because they have open connections. Only
+    These servers were removed earlier, but the worker still has them because requests refer to them. Only
     their address, weight and state can have changed since then: any other change causes a reload.
     """
     names = {new.address.name for new in readded}
@@ -131,11 +137,6 @@ def update_instead_of_add(readded: Collection[NewServer], change: ServerChange) 
         moved=(*change.moved, *(new.address for new in readded)),
         weighted=(*change.weighted, *weights),
     )
-
-
-def delete_command(name: ServerName) -> str:
-    """Return the command line that deletes a server. A server that still has connections stays drained."""
-    return f"set server {require_safe_name(name)} state maint;del server {name};set server {name} state drain"
 
 
 def first_error(response: str) -> str:

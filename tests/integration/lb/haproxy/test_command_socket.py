@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from gossip.errors import LocalProtocolError
 from lb.haproxy.api import blocking_socket
@@ -21,6 +22,7 @@ from lb.haproxy.api.master import Master, ReloadError, parse_processes
 from lb.haproxy.api.runtime import MAX_BATCH, MAX_BATCH_BYTES, RuntimeApi
 from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName, WorkerIdentity, WorkerView
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
 
@@ -341,3 +343,21 @@ async def test_rejected_digest_is_an_error(tmp_path: Path) -> None:
     async with fake_haproxy(tmp_path / "s", b"Permission denied\n"):
         with pytest.raises(HAProxyError, match="digest: Permission denied"):
             await RuntimeApi(CommandSocket(tmp_path / "s", timeout=20)).set_digest("DIGEST", "abc")
+
+
+@pytest.mark.parametrize("is_deletion_first", [False, True])
+async def test_deletion_never_overlaps_with_the_read_of_a_table(tmp_path: Path, is_deletion_first) -> None:
+    socket = CommandSocket(tmp_path / "s", timeout=600)
+    first, second = (socket.ask, "show servers state"), (socket.ask_alone, "del server web/a")
+    if is_deletion_first:
+        first, second = second, first
+    async with fake_haproxy(socket.path, None, b"\n", b"\n") as received, trio.open_nursery() as waiting:
+        async with trio.open_nursery() as hanging:
+            hanging.start_soon(*first)
+            await eventually_async(lambda: received)
+            waiting.start_soon(*second)
+            await wait_all_tasks_blocked()
+            await socket.ask("set server web/b state drain")  # a drain waits for neither command
+            assert len(received) == 2
+            hanging.cancel_scope.cancel()
+        await eventually_async(lambda: len(received) == 3)

@@ -5,7 +5,7 @@ import pytest
 from lb.policy.decision import Change, Note, Reason, Topic
 from lb.policy.health import Health
 from lb.policy.rotation import Cause
-from lb.policy.rules import FIRST_CHECK_TIME, NEW_SERVER_TIME, STALE_CHECK_TIME
+from lb.policy.rules import FIRST_CHECK_TIME, NEW_SERVER_TIME, STALE_CHECK_TIME, STOP_TIME
 from lb.policy.server_set import NAME_CONFLICT_MEMORY, POLL_INTERVAL
 from lb.policy.tracked_server import MemberObservation
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, changes, registration
@@ -596,3 +596,21 @@ def test_an_excluded_server_is_not_kept_as_the_last_server():
     lb.healths["web-1"] = Health.EXCLUDED
     lb.drain("web-1")
     assert lb.draining == {"web-1"}
+
+
+def test_departed_server_stays_closed_however_long_its_removal_takes():
+    lb = Balancer("web-1", "web-2", quiet=60.0, at_most=60.0)
+    lb.up = {"web-1", "web-2"}
+    lb.observe("web-1", LEFT)
+    lb.advance(2 * STOP_TIME)
+    assert lb.set.departed(lb.now) == {("web-1", "web", "")}
+
+
+def test_spare_server_is_closed_only_until_it_has_had_the_time_to_stop():
+    lb = Balancer("web-1", "web-2")
+    lb.up = {"web-1", "web-2"}
+    leave_together(lb, "web-1", "web-2")
+    assert lb.set.departed(lb.now) == {("web-2", "web", "")}
+    lb.advance(2 * STOP_TIME)
+    assert lb.draining == {"web-2"}
+    assert not lb.set.departed(lb.now)
