@@ -34,7 +34,7 @@ TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts
 soak-ten-hosts:
 	$(SOAK) $(TEN_HOSTS)
 
-soak-tests:
+soak-tests: .haproxy/3.0/haproxy
 	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
 
 SHARE ?= $(shell git rev-list --count HEAD)
