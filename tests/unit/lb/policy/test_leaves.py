@@ -599,7 +599,7 @@ def test_an_excluded_server_is_not_kept_as_the_last_server():
 
 
 def test_departed_server_stays_closed_however_long_its_removal_takes():
-    lb = Balancer("web-1", "web-2", quiet=60.0, at_most=60.0)
+    lb = Balancer("web-1", "web-2", quiet=3 * STOP_TIME, at_most=3 * STOP_TIME)
     lb.up = {"web-1", "web-2"}
     lb.observe("web-1", LEFT)
     lb.advance(2 * STOP_TIME)
