@@ -17,11 +17,13 @@ pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(3600)]
 
 SCRAPE_INTERVAL = 0.02
 UNDER_VALGRIND = """#!/bin/sh
+export VALGRIND_OPTS="--fair-sched=yes --trace-children=yes --log-file={folder}/valgrind.%p"
 case " $* " in
-*" -W"*) exec valgrind --fair-sched=yes --log-file={folder}/valgrind.%p {haproxy} -n 500 "$@" ;;
+*" -S "*) exec valgrind {haproxy} -n 500 "$@" ;;
 esac
 exec {haproxy} "$@"
 """
+"""Only the master and its worker run under Valgrind. A slow ``haproxy -c`` would delay each deletion."""
 
 
 @contextmanager
@@ -48,24 +50,24 @@ def worker_of(balancer):
 
 
 def crash_and_return(site, times, show):
-    """Run the crashes, and return the pid of the worker, which must have served throughout."""
+    """Run the crashes, and return the pids of the workers that have deleted the server."""
     stats = f"{site.block}.1:8404"
     trial = Trial(site, Cell(Cookie.STICKY, Departure.CRASH), {"stats-bind": stats})
-    (balancer,) = site.balancers
+    (balancer,), workers = site.balancers, set()
     with trial.load() as load, scraping(f"http://{stats}/metrics") as scrapes:
-        worker = worker_of(balancer)
         for _ in range(times):
             trial.wait_until_host_serves(load)
             trial.depart()
-            assert worker_of(balancer) == worker
+            assert not trial.worker_crashes()
+            workers.add(worker_of(balancer))
             trial.come_back()
     show(f"{times} crashes, {len(scrapes)} scrapes, {load}")
     assert not trial.avoidable_failures(load), str(load)
-    return worker
+    return workers
 
 
 def test_200_crashes_never_end_the_worker(site, show):
-    crash_and_return(site, 200, show)
+    assert len(crash_and_return(site, 200, show)) == 1
 
 
 @pytest.mark.needs("valgrind")
@@ -74,6 +76,8 @@ def test_worker_never_uses_a_deleted_server(site, show, tmp_path, monkeypatch):
     wrapper.write_text(UNDER_VALGRIND.format(folder=tmp_path, haproxy=shutil.which("haproxy")))
     wrapper.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    worker = crash_and_return(site, 20, show)
-    report = (tmp_path / f"valgrind.{worker}").read_text()
-    assert not re.search("Invalid (read|write|free)", report), report
+    monkeypatch.setenv("GOSSIP_LB_RELOAD_TIMEOUT", "60s")
+    monkeypatch.setenv("GOSSIP_LB_RUNTIME_TIMEOUT", "30s")
+    for worker in crash_and_return(site, 20, show):
+        report = (tmp_path / f"valgrind.{worker}").read_text()
+        assert not re.search("Invalid (read|write|free)", report), report

@@ -12,6 +12,16 @@ QUICK_CELLS = [
     Cell(Cookie.STICKY, Departure.STOP),
     Cell(Cookie.PAGE, Departure.STOP, waits=True),
 ]
+VARIANTS = {
+    "reloads": (Cookie.STICKY, {"mode": "reload"}, []),
+    "page_reloads": (Cookie.PAGE, {"mode": "reload"}, []),
+    "leastconn": (Cookie.NONE, {}, ["balance leastconn"]),
+    "static_algorithm": (Cookie.STICKY, {}, ["balance static-rr"]),
+    "no_reuse": (Cookie.STICKY, {}, ["http-reuse never"]),
+    "fast_checks": (Cookie.PAGE, {}, ["default-server downinter 50ms"]),
+    "queue": (Cookie.STICKY, {}, ["default-server maxconn 34"]),
+}
+"""The cookie, the load balancer's flags and the backend's lines."""
 
 
 def cases(level, cells):
@@ -26,7 +36,18 @@ def cases(level, cells):
     "cell", [*cases("quick", QUICK_CELLS), *cases("system", pairwise_cells()), *cases("soak", ALL_CELLS)]
 )
 def test_server_departs_and_returns_without_an_avoidable_failure(site, cell):
-    trial = Trial(site, cell)
+    depart_and_return(Trial(site, cell))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("departure", [Departure.STOP, Departure.CRASH])
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_less_common_setting_is_as_safe(site, variant, departure):
+    cookie, flags, lines = VARIANTS[variant]
+    depart_and_return(Trial(site, Cell(cookie, departure), flags, lines))
+
+
+def depart_and_return(trial):
     with trial.load() as load:
         trial.wait_until_host_serves(load, "POST")
         with trial.watching_for_reopening() as reopened:

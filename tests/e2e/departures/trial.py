@@ -6,7 +6,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.cookies import SimpleCookie
 from pathlib import Path
@@ -47,26 +47,30 @@ def haproxy_folder(version: str) -> Path:
 class Trial:
     """The site of one cell. `host` departs, and the other host stays healthy."""
 
-    def __init__(self, site: Site, cell: Cell, balancer_flags: Flags | None = None) -> None:
+    def __init__(
+        self, site: Site, cell: Cell, balancer_flags: Flags | None = None, lines: Sequence[str] = ()
+    ) -> None:
+        """Start the site. `lines` are added to the backend of a generated haproxy.cfg."""
         self.site, self.cell = site, cell
         self._crashes: list[tuple[float, float]] = []  # from the signal until the port was closed
         for _ in range(cell.balancers):
-            self._start_balancer(site.new_balancer(balancer_flags))
+            self._start_balancer(site.new_balancer(balancer_flags), lines)
         self.host, other = (site.new_host(flags={"leave-timeout": LEAVE_TIMEOUT}) for _ in range(2))
         other.serve(*_application(other))
         other.start_daemon()
         self.start_host()
 
-    def _start_balancer(self, balancer: Balancer) -> None:
+    def _start_balancer(self, balancer: Balancer, lines: Sequence[str]) -> None:
         balancer.env["PATH"] = f"{haproxy_folder(self.cell.haproxy)}:{os.environ['PATH']}"
         settings = '[lb]\nwait_for_server = "30s"\n' if self.cell.waits else ""
-        if self.cell.cookie in (Cookie.PAGE, Cookie.STICKY):
-            settings += f'[lb.backend.web]\n{self.cell.cookie} = "server"\n'
         if self.cell.cookie is Cookie.OWN:
             balancer.flags["backend"] = "web"
             balancer.start(settings, USER_MANAGED)
-        else:
-            balancer.start(settings, None)
+            return
+        settings += f"[lb.backend.web]\nlines = {list(lines)}\n"
+        if self.cell.cookie is not Cookie.NONE:
+            settings += f'{self.cell.cookie} = "server"\n'
+        balancer.start(settings, None)
 
     def start_host(self) -> None:
         """Start the application and the agent of `host`, and wait until the server is in rotation."""
