@@ -163,7 +163,8 @@ def false_failures(swim, seed):
     return sum(isinstance(effect, MemberFailed) for _, effect in watcher.told_effects)
 
 
-@pytest.mark.parametrize("seeds", [2, pytest.param(200, marks=pytest.mark.soak)])
-def test_no_more_live_members_are_declared_dead_than_with_ticks(seeds):
-    fast, ticks = (sum(false_failures(swim, seed) for seed in range(seeds)) for swim in (FAST, TICKS))
+@pytest.mark.soak
+def test_no_more_live_members_are_declared_dead_than_with_ticks():
+    """Fewer than a tenth of the seeds have a false failure, so a small sample would compare only luck."""
+    fast, ticks = (sum(false_failures(swim, seed) for seed in range(200)) for swim in (FAST, TICKS))
     assert fast <= ticks
