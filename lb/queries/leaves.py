@@ -12,7 +12,17 @@ import math
 from collections.abc import Collection, Iterable
 
 from gossip.drain.hold_query import Report, Verdict
-from gossip.drain.protocol import ALONE, CUT, DRAINED, LAST, NOT_MINE, REASON_SEPARATOR, SERVING, names_of
+from gossip.drain.protocol import (
+    ALONE,
+    CUT,
+    DRAINED,
+    LAST,
+    NOT_MINE,
+    REASON_SEPARATOR,
+    RELEASE_TIME,
+    SERVING,
+    names_of,
+)
 from lb.policy.page_drains import GRACE_PERIOD
 from lb.policy.plan import Server
 from lb.policy.snapshot import Policy, PolicySnapshot
@@ -23,12 +33,6 @@ SUCCESSOR_TIME = 1.0
 """Seconds for which the only server of a backend waits for another one, which may have just been started."""
 REPLACEMENT_TIME = 30.0
 """Seconds after a leave in which that server is expected back. The next member that leaves waits for it."""
-RELEASE_TIME = 1.0
-"""Seconds from our response until the member should have stopped its servers.
-
-A member that stays longer is waiting for another load balancer, which has released a different member. If
-both load balancers insisted, both members would wait until their timeouts, and then stop together.
-"""
 MAX_REASON = 300
 _RESPONSES = {Verdict.YES: DRAINED, Verdict.NOT_MINE: NOT_MINE, Verdict.ONLY: LAST, Verdict.NEEDED: LAST}
 

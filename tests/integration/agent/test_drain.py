@@ -8,7 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from gossip.agent.config.settings import LEAVE_TIMEOUT
-from gossip.agent.leave_drain import RESTART_TIME
+from gossip.drain.leave import RESTART_TIME
 from gossip.drain.protocol import CUT, DRAIN, DRAINED, SCRIPT_TIME, TAG
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
@@ -80,7 +80,7 @@ async def test_leave_broadcast_waits_for_all_load_balancers(caplog):
         running("lb-1", "127.1.40.4", tags=TAGGED) as first,
         running("lb-2", "127.1.40.5", tags=TAGGED) as second,
     ):
-        respond_with(first, DRAINED)
+        respond_with(first, *[DRAINED] * 10)
         slow = []
         second.queries.respondents.append(slow.append)
         async with trio.open_nursery() as nursery:
@@ -91,6 +91,18 @@ async def test_leave_broadcast_waits_for_all_load_balancers(caplog):
             second.queries.respond(slow[0], DRAINED)
         await eventually(lambda: second.driver.node.member("web").status is MemberStatus.LEFT, "the leave")
     assert logged(caplog)["drained by the load balancers"].balancers == 2
+
+
+async def test_load_balancer_that_needs_the_server_again_is_waited_for(autojump_clock, caplog):
+    async with (
+        running("web", "127.1.40.96") as web,
+        running("lb-1", "127.1.40.97", tags=TAGGED) as first,
+        running("lb-2", "127.1.40.98", tags=TAGGED) as second,
+    ):
+        respond_with(first, DRAINED, *[CUT + b" 1"] * 20)
+        respond_with(second, None, None, None, DRAINED)
+        await leave(web, first, second)
+    assert logged(caplog)["leaving while load balancers use this server"].busy == "lb-1"
 
 
 async def test_lost_query_is_retried(caplog):
@@ -116,6 +128,7 @@ async def test_unfinished_requests_get_the_whole_timeout_and_are_reported(autoju
         assert await leave(web, lb) == pytest.approx(LEAVE_TIMEOUT)
     warning = logged(caplog)["leaving while load balancers use this server"]
     assert warning.busy == "lb"
+    assert warning.remedy.startswith("raise leave_timeout")
     assert "stop_grace_period" in warning.remedy
 
 

@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 def set_budget(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
     """Let leaves take this long: on a busy machine longer than in reality."""
     monkeypatch.setattr(run_harness, "AgentConfig", partial(AgentConfig, leave_timeout=seconds))
-    monkeypatch.setattr("gossip.agent.leave_drain.QUERY_TIMEOUT", seconds)
+    monkeypatch.setattr("gossip.drain.leave.QUERY_TIMEOUT", seconds)
     monkeypatch.setattr("lb.queries.open_queries.MAX_WAIT", seconds)
 
 
