@@ -164,7 +164,7 @@ class Driver:
                 node.finish_leave(host.local_time(self._schedule.now))
         elif type(effect) is LeaveFinished:
             # Defer the stop, because the remaining effects of this batch must be executed first.
-            self._schedule.at(self._schedule.now, partial(self._stop_after_leave, host, host.life))
+            self._schedule.at(self._schedule.now, partial(self.stop_after_leave, host, host.life))
 
     def _resolve(self, host: Host, life: int, effect: ResolveSeeds) -> None:
         """Resolve the seed names in `effect` to the current addresses of those hosts."""
@@ -205,7 +205,8 @@ class Driver:
         host.node.finish_leave(host.local_time(self._schedule.now))
         self.flush(host)
 
-    def _stop_after_leave(self, host: Host, life: int) -> None:
+    def stop_after_leave(self, host: Host, life: int) -> None:
+        """Stop the agent on `host`, which has sent its leave broadcast, unless it has stopped already."""
         if host.life == life and host.node is not None:
             self.note(host.name, "has left")
             # A real snapshot keeps the Lamport clocks after a leave, but not the members.

@@ -14,17 +14,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
-from itertools import takewhile
 from typing import TYPE_CHECKING
 
-from gossip.agent.config.settings import LEAVE_TIMEOUT
-from gossip.drain.protocol import QUERY_TIMEOUT, query_times
-from gossip.serf.effects import LeaveAnnounced, MemberFailed, MemberLeaving, MemberLeft
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE
 from gossip.sim.cluster import NO_HOST
-from lb.sim.balancer import Leave
-from lb.sim.roles import POOL, POOLS, UNLABELLED, is_balancer
+from gossip.sim.host import PauseMode
+from lb.sim.leave import SimulatedLeave
+from lb.sim.roles import POOL, POOLS, UNLABELLED
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
@@ -41,14 +38,12 @@ Script = Iterator[float | str]
 """A running command. It yields a number of seconds to wait, or the name of a host whose agent must stop."""
 KILL_TIMEOUT = 10.0
 """Seconds after which an agent that has not stopped is killed, as Docker does."""
-QUERY_DELAY = 0.15
-"""Seconds that gossip takes to deliver a leaving agent's drain query, if the direct copy is lost."""
 PORT_OVERLAP = 3.0
 """Seconds for which a server that changes its port listens on both."""
 
 
 class SiteActions:
-    """Runs operator commands, and simulates the agent's side of a graceful leave."""
+    """Runs operator commands."""
 
     def __init__(
         self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer]
@@ -57,7 +52,7 @@ class SiteActions:
         self._cluster = cluster
         self._servers = servers
         self._balancers = balancers
-        self._leaves: dict[str, Leave] = {}
+        self._leaves: dict[str, SimulatedLeave] = {}
         self._waiting: dict[str, list[Script]] = {}
         self._addresses: dict[str, Address] = {}  # where each host was when its agent last stopped
         self._commands: dict[str, Callable[..., Script]] = {
@@ -78,6 +73,7 @@ class SiteActions:
             "fail-host": self._fail_host,
             "error-rate": self._set_error_rate,
             "client-timeout": self._set_client_timeout,
+            "slow-requests": self._set_slow_share,
             "start-container": self._start_container,
             "stop-container": self._stop_container,
             "drain": self._drain,
@@ -94,15 +90,8 @@ class SiteActions:
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Advance the graceful leave of `host`, if there is one, with the effects of its agent."""
-        leave = self._leaves.get(host.name)
-        if leave is None or leave.life != host.life:
-            return
-        for effect in effects:
-            if isinstance(effect, LeaveAnnounced):
-                leave.is_announced = True
-                self._finish_if_over(leave)
-            elif isinstance(effect, MemberLeaving | MemberLeft | MemberFailed):
-                self._stop_waiting_for(leave, effect.member.name)
+        if host.name in self._leaves:
+            self._leaves[host.name].observe(effects)
 
     def stopped(self, host: Host) -> None:
         """Resume the scripts that were waiting for the agent of `host` to stop."""
@@ -135,7 +124,7 @@ class SiteActions:
         yield from self._restart(name, downtime, "0")
 
     def _kill(self, name: str, downtime: str, startup_time: str) -> Script:
-        self._servers.cancel_release(self._host(name))
+        self._servers.cancel_departure(self._host(name))
         self._cluster.crash(self._host(name))
         yield float(downtime)
         self._start(name, startup_time)
@@ -146,7 +135,7 @@ class SiteActions:
 
     def _kill_server(self, name: str, downtime: str) -> Script:
         host = self._host(name)
-        self._servers.cancel_release(host)
+        self._servers.cancel_departure(host)
         self._servers.stop(host)
         yield float(downtime)
         if host.node is not None:
@@ -173,7 +162,7 @@ class SiteActions:
         """Stop or kill a container, and start one with a new name. It reuses the address of `other`."""
         old = self._host(name)
         if how == "kill":
-            self._servers.cancel_release(old)
+            self._servers.cancel_departure(old)
             self._cluster.crash(old, machine=True)
         else:
             self._leave(name)
@@ -222,7 +211,7 @@ class SiteActions:
         """Replace the application of a host with another one on the same port."""
         host = self._host(name)
         life = host.life
-        self._servers.cancel_release(host)
+        self._servers.cancel_departure(host)
         self._servers.stop(host)
         yield float(downtime)
         if host.life == life and host.node is not None and host.node.status is MemberStatus.ALIVE:
@@ -264,6 +253,11 @@ class SiteActions:
     def _set_client_timeout(self, seconds: str) -> Script:
         for balancer in self._balancers.values():
             balancer.clients.timeout = float(seconds)
+        yield from ()
+
+    def _set_slow_share(self, share: str) -> Script:
+        for balancer in self._balancers.values():
+            balancer.clients.slow_share = float(share)
         yield from ()
 
     def _start_container(self, name: str, port: str, service: str) -> Script:
@@ -311,55 +305,18 @@ class SiteActions:
         host, now = self._host(name), self._cluster.now
         if host.node is None or name in self._leaves:
             return
-        alive = [each.name for each in host.node.members() if each.status is MemberStatus.ALIVE]
-        leave = Leave(host, {each for each in alive if each in self._balancers and each != name})
-        self._leaves[name] = leave
-        schedule = self._cluster.schedule
-        schedule.at(now + LEAVE_TIMEOUT, partial(self._time_out, leave))
-        schedule.at(now + KILL_TIMEOUT, partial(self._kill_if_running, leave))
-        for delay in takewhile(lambda delay: delay < LEAVE_TIMEOUT, query_times()):
-            schedule.at(
-                now + delay + QUERY_DELAY, partial(self._send_drain_query, leave, now + delay + QUERY_TIMEOUT)
-            )
-        self._cluster.leave(host, drain=0.0 if is_balancer(dict(host.tags)) else KILL_TIMEOUT)
-
-    def _send_drain_query(self, leave: Leave, deadline: float) -> None:
-        for name in sorted(leave.pending):
-            if self._is_reachable(leave, name):
-                self._balancers[name].handle_drain_query(leave, deadline)
-
-    def deliver_response(self, leave: Leave, balancer: str) -> None:
-        """Deliver the response of `balancer` to the leaving agent, unless the network prevents it."""
-        if self._is_reachable(leave, balancer):
-            self._stop_waiting_for(leave, balancer)
-
-    def _is_reachable(self, leave: Leave, balancer: str) -> bool:
-        network, name = self._cluster.network, leave.host.name
-        return network.is_reachable(name, balancer) and network.is_reachable(balancer, name)
-
-    def _stop_waiting_for(self, leave: Leave, balancer: str) -> None:
-        if balancer in leave.pending:
-            leave.pending.discard(balancer)
-            self._finish_if_over(leave)
-
-    def _time_out(self, leave: Leave) -> None:
-        leave.pending.clear()
-        leave.is_announced = True
-        self._finish_if_over(leave)
-
-    def _finish_if_over(self, leave: Leave) -> None:
-        host = leave.host
-        if not leave.is_over or host.life != leave.life or host.node is None:
+        self._cluster.schedule.at(now + KILL_TIMEOUT, partial(self._kill_if_running, host, host.life))
+        if host.stall is not PauseMode.NONE:
+            host.postpone_send(partial(self._leave, name))
             return
-        self._cluster.schedule.at(self._cluster.now, partial(self._finish, leave))
+        leave = self._leaves[name] = SimulatedLeave(self._cluster, host, self._balancers)
+        for process in self._servers.ports_of(host).values():
+            process.departure = leave.departure
+        leave.start()
 
-    def _finish(self, leave: Leave) -> None:
-        if leave.host.life == leave.life:
-            self._cluster.command(leave.host, lambda node, now: node.finish_leave(now), "has drained")
-
-    def _kill_if_running(self, leave: Leave) -> None:
-        if leave.host.life == leave.life:
-            self._cluster.crash(leave.host)
+    def _kill_if_running(self, host: Host, life: int) -> None:
+        if host.life == life:
+            self._cluster.crash(host)
 
 
 def start_container(servers: Servers, host: Host, port: int, service: str) -> None:

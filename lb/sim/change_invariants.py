@@ -43,9 +43,7 @@ def check_step(
                 NOT_GOSSIP_ALONE, _with_history(f"{server.member} {reason}", history), at
             )
     for before, now in zip(step.before.backends, step.after.backends, strict=True):
-        # A withdrawn container must be removed, even if its successor responds at the address.
-        ours = (s for s in before.servers if not (s.instance and reasons.get(s.key) is Reason.WITHDRAWN))
-        if before == now or not any(responds(server) and is_up(server) for server in ours):
+        if before == now or not any(responds(server) and is_up(server) for server in before.servers):
             continue
         if not any(responds(server) or is_up(server) for server in now.servers):
             raise InvariantViolationError(LAST_SERVER, _with_history(before.name, history), at)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from gossip.sim.errors import InvariantViolationError
 from lb.sim.availability import AVAILABILITY
 from lb.sim.haproxy import ABANDONED, NO_RESPONSE, WRONG, SimulatedRequest
+from lb.sim.roles import Cookie
 from lb.sim.routing import RIGHT_SERVICE
 
 if TYPE_CHECKING:
@@ -26,7 +27,9 @@ SLOW_SHARE, MAX_DURATION = 0.05, 3.0
 IDEMPOTENT_SHARE = 0.6
 """The fraction of requests that are idempotent, so that HAProxy may retry them."""
 SESSIONS = 12
-"""Clients with a sticky session, in each backend. They send half of the requests."""
+"""Clients that keep a cookie, in each backend. They send half of the requests."""
+PAGE_SHARE = 0.3
+"""The fraction of idempotent requests that are pages. A page is balanced, and moves the page cookie."""
 
 
 class Clients:
@@ -48,7 +51,8 @@ class Clients:
         """
         self.sent = self.failed = self.wrong = 0
         self.undelivered = 0  # failed requests that no server has received
-        self.has_sessions = False
+        self.cookie = Cookie.NONE
+        self.slow_share = SLOW_SHARE
         self.timeout = inf  # seconds after which a client gives up
         self._cookies: dict[tuple[str, int], ServerKey] = {}
         self._is_misrouted = is_misrouted
@@ -78,7 +82,8 @@ class Clients:
 
     def _request(self, backend: str, now: float) -> SimulatedRequest:
         rng = self._rng
-        duration = MAX_DURATION * rng.random() if rng.random() < SLOW_SHARE else 0.002 + 0.02 * rng.random()
+        is_slow = rng.random() < self.slow_share
+        duration = MAX_DURATION * rng.random() if is_slow else 0.002 + 0.02 * rng.random()
         self.sent += 1
         request = SimulatedRequest(
             self.sent,
@@ -88,13 +93,17 @@ class Clients:
             is_idempotent=rng.random() < IDEMPOTENT_SHARE,
             on_end=self._ended,
         )
-        request.cookie = self._cookies.get(_session(request))
+        is_page = self.cookie is Cookie.PAGE and request.is_idempotent and rng.random() < PAGE_SHARE
+        if not is_page:
+            request.cookie = self._cookies.get(_session(request))
         request.timeout = self.timeout
         return request
 
     def _ended(self, request: SimulatedRequest, reason: str) -> None:
         if not reason:
-            if self.has_sessions and request.number % 2 and request.sent_to is not None:
+            is_page = self.cookie is Cookie.PAGE and request.cookie is None
+            sets_cookie = is_page or self.cookie is Cookie.STICKY
+            if sets_cookie and request.number % 2 and request.sent_to is not None:
                 self._cookies[_session(request)] = request.sent_to.key
             return
         if reason in (ABANDONED, NO_RESPONSE):

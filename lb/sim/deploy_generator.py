@@ -5,6 +5,8 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from gossip.deploy.soak import MAX_EXTENSION
 from gossip.drain.holds import Phase
 from gossip.drain.protocol import TAG, VERSION
@@ -16,7 +18,17 @@ from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
 from lb.sim.deploys import DEPLOYING_HOST, LONG_DRAIN_TIMEOUT, NAMED, STEP_TIMEOUT
 from lb.sim.generator import generate
-from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL, POOLS
+from lb.sim.roles import (
+    BACKEND,
+    BALANCER,
+    COOKIE,
+    OUTLIVES,
+    POOL,
+    POOLS,
+    WAIT_FOR_SERVER,
+    Cookie,
+    is_balancer,
+)
 from lb.sim.servers import Release
 
 if TYPE_CHECKING:
@@ -24,6 +36,12 @@ if TYPE_CHECKING:
 
 DEPLOY_SEED_INTERVAL = 3
 """One in so many seeds is a deploy scenario."""
+WAITS = ("0s", "0s", "0s", "10s", "30s")
+"""The values of ``wait_for_server``."""
+SLOW_REQUEST_SHARES = (0.05, 0.5)
+"""The fractions of slow requests. With few, leaves are quick. With many, an early stop aborts one."""
+IDLE_TIME, FULL_LENGTH_SHARE = 10.0, 0.1
+"""The idle seconds after which a deploy scenario ends, and the fraction of scenarios that continue anyway."""
 FIRST_DEPLOY_AT = 5.0
 SERVER_COUNTS = (1, 2, 2, 3, 3, 4, 4, 8)
 """The sizes of the backend. With eight servers, two deploys may run at a time."""
@@ -67,7 +85,17 @@ HOST_FAULTS = (Release.ERRORS, Release.STALLS, Release.CLOSES, Release.TRUNCATES
 def generate_any(seed: int, max_nodes: int) -> Scenario:
     """Return the scenario of ``gossip-lb sim swarm`` for `seed`, with at most `max_nodes` hosts."""
     is_deploy = seed % DEPLOY_SEED_INTERVAL == DEPLOY_SEED_INTERVAL - 1
-    return (generate_deploys if is_deploy else generate)(seed, max_nodes)
+    scenario = (generate_deploys if is_deploy else generate)(seed, max_nodes)
+    rng = Random(f"settings/{seed}")
+    settings = {TAG: VERSION, COOKIE: rng.choice(list(Cookie)).value, WAIT_FOR_SERVER: rng.choice(WAITS)}
+    tags = {name: each | settings if is_balancer(each) else each for name, each in scenario.tags.items()}
+    commands = []
+    if not is_deploy:
+        commands.append(f"slow-requests {rng.choice(SLOW_REQUEST_SHARES)}")
+    elif rng.random() >= FULL_LENGTH_SHARE:
+        commands.append(f"end-when-idle {IDLE_TIME}")
+    acts = (*(OperatorCommand(at=0.0, what=what) for what in commands), *scenario.acts)
+    return replace(scenario, tags=tags, acts=acts)
 
 
 def generate_deploys(seed: int, max_nodes: int) -> Scenario:

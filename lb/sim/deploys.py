@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.deploy.cancel import cancel
@@ -69,6 +70,8 @@ class Deploys:
         self, cluster: Cluster, servers: Servers, balancers: Mapping[str, SimulatedBalancer], log: deque[str]
     ) -> None:
         self.started_so_far: list[SimulatedDeploy] = []
+        self.active_at = 0.0  # when there last was a scenario event, a deploy or an outage of the database
+        self.idle_limit = inf  # seconds after that time at which the fault phase ends
         self._others: list[SimulatedDeploy] = []  # ``gossip cancel`` and ``gossip admit``
         self._agents: dict[str, SimulatedHoldKeeper] = {}
         self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
@@ -87,8 +90,17 @@ class Deploys:
             if process.name == host.name and process.is_running:
                 process.observe(effects)
 
+    def note_tick(self) -> None:
+        """Check the invariants that depend on time, and record whether the site is idle."""
+        self.check.note_tick()
+        self.recovery.note_tick()
+        is_deploying = any(each.is_running or each.is_command_running for each in self.started_so_far)
+        if is_deploying or self._site.servers.shared_faults.database_outages:
+            self.active_at = self._site.cluster.now
+
     def handle_event(self, what: str) -> None:
         """Run the scenario event `what` if it concerns deploys. Ignore any other event."""
+        self.active_at = self._site.cluster.now
         actor, *words = what.split()
         if actor == NO_HOST:
             self._handle_process_command(words)
@@ -119,6 +131,8 @@ class Deploys:
         match words:
             case ["in-phase", phase, delay, *command]:
                 self._triggers.append((Phase(phase), float(delay), " ".join(command)))
+            case ["end-when-idle", seconds]:
+                self.idle_limit = float(seconds)
             case ["isolate", name, duration]:
                 self._isolate(name, float(duration))
             case ["expect-deploys", "ended" | "succeeded" as state]:

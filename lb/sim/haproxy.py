@@ -8,8 +8,9 @@ worker finishes its requests and stops its health checks. A restart aborts all r
 the default template.
 
 A drained server still gets the requests of clients that have its cookie. A server in maintenance gets no
-requests and no health checks, and the state file keeps it in maintenance in a new worker. A failed
-member's server stays in the worker after its removal, in maintenance, and returns from there.
+requests and no health checks, and the state file keeps it in maintenance in a new worker. A removal
+never ends a maintenance. A failed member's server stays in the worker after its removal, in maintenance, and
+returns from there.
 
 With ``wait_for_server``, a request that finds no server waits (`lb.sim.waiting`), and one failed connection
 marks a server DOWN. A request that has waited is not retried once a server has received it.
@@ -17,7 +18,7 @@ marks a server DOWN. A request that has waited is not retried once a server has 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
@@ -66,6 +67,7 @@ class SimulatedRequest:
     """A request in flight. `on_end` is called with the reason for its failure, or with "" on success."""
 
     __slots__ = (
+        "addresses",
         "backend",
         "cookie",
         "duration",
@@ -99,10 +101,11 @@ class SimulatedRequest:
         self.duration = duration  # seconds that a server needs to respond
         self.is_idempotent = is_idempotent
         self.on_end = on_end
-        self.cookie: ServerKey | None = None  # the server of the client's sticky session
+        self.cookie: ServerKey | None = None  # the server that the client's cookie names
         self.timeout = inf  # seconds after which the client gives up
         self.retries = RETRIES
         self.tries = 0
+        self.addresses: list[SocketAddress] = []  # of all attempts
         self.server: WorkerServer | None = None  # the server of the latest attempt
         self.process: ServerProcess | None = None  # the process that last accepted the request
         self.sent_to: Server | None = None  # that server's line at the time of the connection
@@ -160,6 +163,7 @@ class SimulatedHAProxy:
         self._wanted = WantedStates()
         self._schedule = schedule
         self._rng = rng
+        self._has_sessions = has_sessions
         self._observes_errors = wait_for_server > 0 or not has_sessions
         self._connect_timeout = (
             STICKY_CONNECT_TIMEOUT if has_sessions and wait_for_server else CONNECT_TIMEOUT
@@ -202,16 +206,17 @@ class SimulatedHAProxy:
         if self._worker is None:
             return None
         self._old = [worker for worker in self._old if worker.requests]
-        old = Counter[ServerName]()
+        old = defaultdict[ServerName, int](int)
         for worker in self._old:
-            old.update({name: server.in_flight for name, server in worker.table().items()})
+            for name, server in worker.table().items():
+                old[name] += server.in_flight
         for removed in self._worker.removed:
             if removed.line.key in self._worker.servers:  # HAProxy has one row for the old and the new server
                 old[removed.name] += removed.in_flight
         found = {name: ServerView(Traffic.DRAINED, old_requests=count) for name, count in old.items()}
         for name, server in self._worker.table().items():
             found[name] = server.view(old[name], self._schedule.now)
-            if found[name].is_down and server.check_state is not CheckState.FAILED:
+            if not server.is_up and found[name].is_down and server.check_state is not CheckState.FAILED:
                 self.reported_down_at[server.line.member] = self._schedule.now
         return WorkerView(WorkerIdentity(self._workers_started, 0), taken_at, found)
 
@@ -439,6 +444,7 @@ class SimulatedHAProxy:
             return
         server.in_flight += 1
         request.tries += 1
+        request.addresses.append(server.address)
         self.on_request(server.line)
         address, now = server.address, self._schedule.now
         process = self._connect(address)
@@ -532,7 +538,8 @@ class SimulatedHAProxy:
             self._end(request, worker, reason)
             return
         server.retried += 1
-        if request.cookie == server.line.key and server.is_up and request.retries:  # ``option redispatch -1``
+        is_sticky = self._has_sessions and request.cookie == server.line.key
+        if is_sticky and server.is_up and request.retries:  # ``option redispatch -1``
             self._schedule.at(self._schedule.now + delay, partial(self._connect_to, server, request, worker))
         else:
             self._dispatch(request, worker)

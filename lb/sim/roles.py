@@ -5,10 +5,13 @@ load balancer is left unchanged.
 """
 
 from collections.abc import Mapping
+from enum import StrEnum
 from random import Random
 
 from msgspec.structs import replace
 
+from gossip.drain.protocol import TAG
+from gossip.errors import ConfigError
 from gossip.sim.actions import AnyAction, SetTags
 from gossip.sim.scenario import Scenario
 
@@ -26,6 +29,8 @@ CONTAINER_HOST = {"role": "containers"} | OUTLIVES
 """The tags of a host whose agent advertises containers."""
 WAIT_FOR_SERVER = "wait_for_server"
 """The tag of a load balancer whose requests wait for a server, in all backends. Its value is a duration."""
+COOKIE = "cookie"
+"""The tag of a load balancer that selects the `Cookie` of all backends."""
 PROBES = "probes"
 """The tag of a load balancer that probes the members of failing servers, as a real one does."""
 SHUTDOWN_SESSIONS = "shutdown_sessions"
@@ -37,9 +42,28 @@ KEEP_ROLE_PROBABILITY = 0.5
 """The probability that a server keeps its role when the scenario sets new tags. Otherwise it is withdrawn."""
 
 
+class Cookie(StrEnum):
+    """The cookie that ties clients to a server. The values appear in scenario files."""
+
+    NONE = "none"
+    STICKY = "sticky"  # as with ``sticky_cookie``
+    PAGE = "page"  # as with ``page_cookie``
+
+
+def cookie_of(tags: Mapping[str, str]) -> Cookie:
+    """Return the cookie of a load balancer with `tags`. Raise `ConfigError` if its tag is invalid."""
+    value = tags.get(COOKIE, Cookie.STICKY if TAG in tags else Cookie.NONE)
+    if value not in list(Cookie):
+        raise ConfigError(f"the tag {COOKIE} is {value!r}: use one of {', '.join(Cookie)}")
+    return Cookie(value)
+
+
 def cast(scenario: Scenario) -> Scenario:
     """Return `scenario` with tags that make one host a load balancer and some hosts servers."""
-    if any(is_balancer(tags) for tags in scenario.starting_tags().values()) or scenario.nodes < 2:
+    balancers = list(filter(is_balancer, scenario.starting_tags().values()))
+    for each in balancers:
+        cookie_of(each)  # rejects a mistake before the run
+    if balancers or scenario.nodes < 2:
         return scenario
     rng = Random(f"cast/{scenario.seed}")
     names = list(scenario.names)

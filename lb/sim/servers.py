@@ -6,14 +6,14 @@ A server starts and stops with the agent of its host, unless an operator command
 
 from __future__ import annotations
 
-from enum import Enum, StrEnum, auto
-from functools import partial
+from enum import Enum, IntEnum, StrEnum, auto
+from functools import lru_cache, partial
 from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE
-from gossip.sim.host import PauseMode
+from gossip.sim.driver import FROZEN, TIME_TOLERANCE
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
 from lb.sim.roles import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 SocketAddress = tuple[str, int]
 """Host and port."""
+_gossip_address = lru_cache(maxsize=1024)(Address)  # needed for every server before every request
 
 
 class ConnectFailure(Enum):
@@ -37,7 +38,7 @@ class ConnectFailure(Enum):
     UNHEALTHY = "unhealthy"  # the server accepts the connection, and responds to the health check with 503
 
 
-class Outcome(Enum):
+class Outcome(IntEnum):
     """How one attempt to send a request to a server has ended."""
 
     SUCCESS = auto()
@@ -80,14 +81,27 @@ class SharedFaults:
         self.error_share = 0.0  # the fraction of requests that get a 500, as with one broken URL
 
 
+class Departure:
+    """What really happened during a graceful leave. No response of a load balancer is part of it."""
+
+    def __init__(self, began: float) -> None:
+        self.began = began
+        self.drained_at = inf  # when the agent stopped waiting for the load balancers
+        self.absent: set[str] = set()  # load balancers that the agent did not know as running members
+        self.disturbed: set[str] = set()  # load balancers that a fault has kept from the agent for a while
+
+    def has_waited(self, seconds: float) -> bool:
+        """Return whether the drain is over, and has taken at least so long."""
+        return self.began + seconds - TIME_TOLERANCE <= self.drained_at < inf
+
+
 class ServerProcess:
     """One listening server process. A restarted server is a new object."""
 
     def __init__(self, owner: str, backend: str, since: float, vacant_since: float = -inf) -> None:
         self.owner = owner  # the name of the member on whose host it runs
         self.backend = backend  # the backend whose application it runs
-        # Each load balancer that has allowed this server to stop, with its drain response, such as b"drained"
-        self.released: dict[str, bytes] = {}
+        self.departure: Departure | None = None  # set once its agent is told to leave
         self.release = Release.GOOD
         self.shared_faults = SharedFaults()
         self.since = since
@@ -137,7 +151,7 @@ class Servers:
     def started(self, host: Host) -> None:
         """Schedule the start of the server of `host`, whose agent has just started."""
         self.agent_only.discard(host.name)
-        self.cancel_release(host)
+        self.cancel_departure(host)
         has_server = (
             host.tags.get("role") == BACKEND["role"] or SERVICE + host.tags.get(POOL, "") in host.tags
         )
@@ -194,15 +208,10 @@ class Servers:
                 self._vacated_at[address] = self._cluster.now
                 self._processes.pop(address).stop()
 
-    def release(self, host: Host, balancer: str, answer: bytes) -> None:
-        """Record that `balancer` has allowed the servers of `host` to stop. `answer` is its response."""
+    def cancel_departure(self, host: Host) -> None:
+        """Record that the next stop of the servers of `host` is not part of a graceful leave."""
         for process in self.ports_of(host).values():
-            process.released[balancer] = answer
-
-    def cancel_release(self, host: Host) -> None:
-        """Forget that any load balancer has allowed the servers of `host` to stop. This undoes `release`."""
-        for process in self.ports_of(host).values():
-            process.released.clear()
+            process.departure = None
 
     def runs(self, host: Host) -> bool:
         """Return whether any process listens on `host`."""
@@ -216,8 +225,8 @@ class Servers:
 
     def connect(self, source: Host, address: SocketAddress) -> ServerProcess | ConnectFailure:
         """Return the process that accepts a connection from `source` to `address`, or the error."""
-        machine = self._cluster.driver.at.get(Address(address[0], source.address.port))
-        if machine is None or machine.is_off or machine.stall is PauseMode.ALL:
+        machine = self._cluster.driver.at.get(_gossip_address(address[0], source.address.port))
+        if machine is None or machine.is_off or machine.stall is FROZEN:
             return ConnectFailure.SILENT
         network = self._cluster.network
         if network.is_disturbed(source.name) and not (

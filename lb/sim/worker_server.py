@@ -22,6 +22,8 @@ class WorkerServer:
     """One server of a worker, with its health check state."""
 
     __slots__ = (
+        "_view",
+        "_viewed",
         "changed_at",
         "check_at",
         "check_state",
@@ -56,6 +58,8 @@ class WorkerServer:
         self.in_flight = 0
         self.outcomes = Counter[Outcome]()  # of the attempts that have ended
         self.retried = 0  # failed attempts that were followed by another one
+        self._view = ServerView(Traffic.DOWN)
+        self._viewed: object = None  # the state from which `_view` was built
 
     @property
     def address(self) -> SocketAddress:
@@ -135,8 +139,17 @@ class WorkerServer:
         return Traffic.DRAINED if self.is_drained else Traffic.ACTIVE
 
     def view(self, old_requests: int, now: float) -> ServerView:
-        """Return the server as `lb.haproxy.balancer` would report it."""
+        """Return the server as `lb.haproxy.balancer` would report it: the same object until it changes."""
         self.note_state(now)
+        age = int(now - self.changed_at)
+        rotation = self.line, self.is_up, self.is_drained, self.is_disabled, age
+        checks = self.health, self.check_state, self.check_at, self.streak
+        state = rotation, checks, self.in_flight, self.outcomes.total(), self.retried, old_requests
+        if state != self._viewed:
+            self._view, self._viewed = self._build_view(old_requests, age), state
+        return self._view
+
+    def _build_view(self, old_requests: int, age: int) -> ServerView:
         is_changing, reason = self.streak > 0, self.health.value
         check = Check(
             self.check_state, reason, is_http=True, is_running=self.is_checking, is_changing=is_changing
@@ -151,7 +164,7 @@ class WorkerServer:
             responses=errors + self.outcomes[Outcome.SUCCESS] + self.outcomes[Outcome.TRUNCATED],
             errors=errors,
             attempts=self._attempts(),
-            unchanged_for=int(now - self.changed_at),
+            unchanged_for=age,
             old_requests=old_requests,
             check_interval=INTER,
         )
@@ -161,7 +174,7 @@ class WorkerServer:
         return AttemptCounters(
             started=outcomes.total() + self.in_flight,
             retried=self.retried,
-            faults=sum(outcomes[each] for each in _FAULTS),
+            faults=sum(count for outcome, count in outcomes.items() if outcome in _FAULTS),
             server_aborts=outcomes[Outcome.TRUNCATED],
             client_aborts=outcomes[Outcome.ABANDONED],
         )
