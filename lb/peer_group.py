@@ -13,7 +13,7 @@ QUERY_TIMEOUT = 3.0
 
 def peer_query(agent: Agent, name: str, payload: bytes, seconds: float = QUERY_TIMEOUT) -> QueryRequest:
     """Return a query to all members that have the same ``role`` tag as the balancer `agent`."""
-    role = re.escape(agent.members()[0].tags[ROLE])
+    role = re.escape(agent.driver.node.tags[ROLE])
     return QueryRequest(
         name=name, payload=payload, tags={ROLE: f"^{role}$"}, wants_acks=False, timeout=seconds
     )
@@ -21,7 +21,7 @@ def peer_query(agent: Agent, name: str, payload: bytes, seconds: float = QUERY_T
 
 def peer_balancers(agent: Agent, status: MemberStatus = MemberStatus.ALIVE) -> list[str]:
     """Return the other balancers that have `status`. The HAProxy of a failed one may still serve."""
-    own, *others = agent.members()
+    own, *others = agent.driver.node.notable_members()
     return [member.name for member in others if member.status is status and is_peer(own, member)]
 
 

@@ -82,7 +82,7 @@ class DeployHost(Protocol):
         ...
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
-        """Return the members that left or failed in the last `seconds`, if the agent knows that."""
+        """Return the load balancers that left or failed in the last `seconds`, if the agent knows that."""
         ...
 
     async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:

@@ -21,6 +21,7 @@ from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
 from gossip.ipc.client import Client, CommandRefusedError
 from gossip.ipc.query_bodies import SendQuery
+from gossip.serf.tags import is_balancer
 from gossip.system.signals import SIGNALLED
 from gossip.text.escape import one_line
 from gossip.wire.address import unpack_address
@@ -115,7 +116,7 @@ class RealHost:
         with self._connected() as client:
             members = [
                 MemberView(each.name, each.status, each.tags, unpack_address(each.addr, each.port).host)
-                for each in client.members()
+                for each in client.notable_members()
             ]
             is_alone = sum(member.status in PRESENT for member in members) == 1
             join_problem = client.stats().get("join", {}).get("problem", "") if is_alone else ""
@@ -125,11 +126,11 @@ class RealHost:
         return ClusterView(me, others, self._connections, join_problem)
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
-        """Return the members that left or failed in the last `seconds`. Serf's agent does not know that."""
+        """Return the load balancers that departed in the last `seconds`. Serf's agent does not know that."""
         with suppress(AgentLostError), self._connected() as client:
-            view = client.overview()
-            earliest = view.now - seconds * 1000
-            return {m.name for m in view.members if m.status not in PRESENT and m.since > earliest}
+            gone = [m for m in client.notable_members() if m.status not in PRESENT and is_balancer(m.tags)]
+            cases = [client.explain(member.name) for member in gone]
+            return {c.node for c in cases if c.entries and c.now - c.entries[-1].at < seconds * 1000}
         return ()
 
     async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:

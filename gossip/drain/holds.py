@@ -31,10 +31,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.drain.protocol import in_name, out_name
-from gossip.serf.tags import SERVICE
+from gossip.serf.tags import HOLD, SERVICE
 
-HOLD = "hold."
-"""The prefix of a hold's tag. The hold's ID follows."""
 REASON = "why."
 """The prefix of the tag that says why a deploy has failed. The hold's ID follows, without the release."""
 RELEASE_SEPARATOR = ":"

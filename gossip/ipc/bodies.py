@@ -74,6 +74,7 @@ class MemberFilter(Body):
     name: Annotated[str, IpcField("Name", TEXT)] = ""
     status: Annotated[str, IpcField("Status", TEXT)] = ""
     tags: Annotated[Mapping[str, str], IpcField("Tags", TAGS)] = {}
+    only_notable: Annotated[bool, IpcField("Notable", EXTRA_FLAG)] = False  # may omit earlier departures
 
 
 class TagChange(Body):

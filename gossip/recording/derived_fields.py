@@ -6,6 +6,7 @@ A recorded state omits them, so that recordings of versions without them still r
 from collections.abc import Iterable
 
 from gossip.serf.node import SerfNode
+from gossip.serf.roster import Roster
 from gossip.swim.context import Runtime
 from gossip.swim.dissemination import Backlog, BroadcastQueue
 from gossip.swim.gossip_timer import GOSSIP
@@ -16,6 +17,7 @@ from gossip.swim.timers import Deadlines
 
 _BACKLOGS = {Runtime: "backlog", BroadcastQueue: "_backlog", Piggyback: "_backlog", SwimNode: "_backlog"}
 _DERIVED = {*_BACKLOGS.items(), (BroadcastQueue, "_first"), (Deadlines, "_next"), (Member, "address")}
+_DERIVED.add((Roster, "notable"))
 
 
 def stored_fields(kind: type, names: Iterable[str]) -> tuple[str, ...]:
@@ -25,6 +27,7 @@ def stored_fields(kind: type, names: Iterable[str]) -> tuple[str, ...]:
 
 def derive_fields(node: SerfNode, objects: Iterable[object]) -> None:
     """Set the derived fields of a loaded `node`, which consists of `objects`."""
+    node._roster.notable = dict(node._roster.members)  # more members only cost time
     backlog = Backlog()
     backlog.has_timer = GOSSIP in node.swim.deadlines
     for queue in (node.swim.queue, *node._broadcasts.queues):

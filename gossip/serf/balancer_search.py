@@ -71,5 +71,5 @@ class BalancerSearch:
         self._runtime.deadlines.set(SEARCH, now + ROUND_INTERVAL)
 
     def _has_balancer(self, suspects: Container[str]) -> bool:
-        live = (member for member in self._roster.members.values() if member.status not in GONE)
+        live = (member for member in self._roster.notable.values() if member.status not in GONE)
         return any(is_balancer(member.tags) and member.name not in suspects for member in live)

@@ -257,13 +257,13 @@ class Join:
     def _skipped_addresses(self, cause: Cause) -> Iterable[Address]:
         """Return the addresses of the live members that an attempt need not contact."""
         if cause is Cause.SEARCH:  # the replacement of a suspected load balancer may have its address
-            live = (member for member in self._roster.members.values() if member.status not in GONE)
+            live = (member for member in self._roster.notable.values() if member.status not in GONE)
             return (member.address for member in live if not is_balancer(member.tags))
         return self._roster.addresses() if cause is Cause.REUNION else ()
 
     def _possible_responders(self, to: Address) -> list[str]:
         """Return the member at `to`. If no member advertises `to`, as behind NAT, return all live members."""
-        live = [member for member in self._roster.members.values() if member.status not in GONE]
+        live = [member for member in self._roster.notable.values() if member.status not in GONE]
         return [member.name for member in live if member.address == to] or [member.name for member in live]
 
     def _begin(self, attempt: Attempt) -> int:

@@ -15,6 +15,8 @@ from gossip.wire.msgpack_compat import pack_struct, unpack_value
 TAGS_MAGIC = 0xFF
 SERVICE = "svc."
 """The prefix of a service tag, followed by the service name. The tag's value is a port or ``HOST:PORT``."""
+HOLD = "hold."
+"""The prefix of the tag of a deploy or a drain (see `gossip.drain.holds`). The hold's ID follows."""
 DRAIN_VERSION = "lb_drain"
 """The tag of a load balancer that answers drain queries. Its value is the version of that protocol."""
 ROLE, BALANCER_ROLE = "role", "lb"

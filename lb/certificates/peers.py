@@ -70,11 +70,11 @@ class Questions:
     def _is_joining(self) -> bool:
         agent = self._agent
         has_seeds = bool(agent.config.start_join or agent.config.retry_join)
-        is_alone = len(agent.members()) == 1
+        is_alone = len(agent.driver.node.members()) == 1
         return has_seeds and is_alone and agent.driver.now() - self._started_at < RESTART_TIME
 
     def _counted_peers(self) -> list[str]:
-        own, *others = self._agent.members()
+        own, *others = self._agent.driver.node.notable_members()
         since = self._agent.driver.now() - RESTART_TIME
         live = (each for each in others if each.status is MemberStatus.ALIVE or each.changed_at > since)
         return [member.name for member in live if is_peer(own, member)]

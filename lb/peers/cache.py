@@ -92,7 +92,7 @@ async def update_peer_cache(agent: Agent, path: Path) -> None:
         while True:
             await trio.sleep(SAVE_INTERVAL)
             changed = trio.Event()
-            addresses = addresses_of(agent.driver.node.members(), agent.name)
+            addresses = addresses_of(agent.driver.node.notable_members(), agent.name)
             if addresses and saved != frozenset(addresses):
                 await _save(path, addresses)
                 saved = frozenset(addresses)

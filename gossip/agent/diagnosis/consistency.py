@@ -88,7 +88,7 @@ class ConsistencyCheck:
 
     def _subjects(self, now: float) -> list[SerfMember]:
         """Return the members to compare: the most recently changed ones first, and this agent last."""
-        me, *others = self._driver.node.members()
+        me, *others = self._driver.node.notable_members()
         recent = [member for member in others if now - member.changed_at < RECENT_CHANGE_WINDOW]
         recent.sort(key=lambda member: -member.changed_at)
         return [*recent[: MAX_SUBJECTS - 1], me]
@@ -96,7 +96,7 @@ class ConsistencyCheck:
     def _peers(self) -> list[str]:
         """Return the names of the members that are expected to respond: alive and not suspected."""
         node = self._driver.node
-        _, *others = node.members()
+        _, *others = node.notable_members()
         return [m.name for m in others if m.status is MemberStatus.ALIVE and not node.is_suspect(m.name)]
 
     def _ask_new(self, subjects: list[SerfMember], now: float) -> bool:

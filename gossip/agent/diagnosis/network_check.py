@@ -82,9 +82,11 @@ class NetworkCheck:
 
     def link_faults(self) -> list[DoctorFinding]:
         """Return a finding for each member that is running, but does not ack UDP pings."""
-        names = {*self._driver.symptoms.tcp_only, *(name for name, _ in self._history)} - {self._node.name}
+        _me, *others = self._node.notable_members()
         findings = []
-        members = filter(None, map(self._node.member, names))
+        members = [
+            m for m in others if m.name in self._driver.symptoms.tcp_only or self._history.case(m.name)
+        ]
         # Load balancers come first, because the summary keeps only the first finding of a kind.
         for member in sorted(members, key=lambda member: (TAG not in member.tags, member.name)):
             if member.status is MemberStatus.LEFT:
@@ -97,10 +99,10 @@ class NetworkCheck:
     def flapping(self) -> list[DoctorFinding]:
         """Return a finding if members keep failing and returning."""
         outages = {}
-        for name, case in self._history:
-            member = self._node.member(name)
-            if member is not None and member.status is not MemberStatus.LEFT:
-                outages[name] = count_outages(case.entries, self._driver.now())
+        for member in self._node.notable_members():
+            case = self._history.case(member.name)
+            if case is not None and member.status is not MemberStatus.LEFT:
+                outages[member.name] = count_outages(case.entries, self._driver.now())
         return flapping_members(self._node.name, outages, self._node.count_alive() - 1)
 
     async def probe_seeds(self, kind: SeedKind) -> list[DoctorFinding]:
@@ -135,7 +137,7 @@ class NetworkCheck:
     def _missing(self, addresses: Iterable[Address]) -> list[Address]:
         """Return those of a seed's `addresses` at which the cluster should have a member, but has none."""
         known = set()
-        for member in self._node.members():
+        for member in self._node.notable_members():
             is_still_in_dns = member.status is MemberStatus.LEFT and self._is_recent(member.changed_at)
             if is_still_in_dns or member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING):
                 known.add(member.address)

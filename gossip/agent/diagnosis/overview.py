@@ -6,6 +6,7 @@ The snapshot is built on request from data that the agent keeps anyway, so it co
 from __future__ import annotations
 
 import time
+from collections import deque
 from heapq import nlargest
 from statistics import median
 from typing import TYPE_CHECKING
@@ -30,26 +31,24 @@ LATEST_EVENTS = 50
 MICROSECONDS = 1_000_000
 
 
-def overview(driver: Driver, cases: MemberHistory, agreement: Agreement) -> Overview:
-    """Return the cluster as the node of `driver` currently sees it."""
+def overview(
+    driver: Driver, cases: MemberHistory, agreement: Agreement, *, is_brief: bool = False
+) -> Overview:
+    """Return the cluster as the node of `driver` sees it. A brief overview lists only notable members."""
     node = driver.node
     clock = WallClock(driver.now(), time.time())
+    members = node.notable_members() if is_brief else node.members()
+    suspicions = node.swim.view.suspicions
     return Overview(
         observer=node.name,
         now=clock.now,
         health=node.local_health,
-        members=member_rows(node, clock),
+        members=tuple(member_row(member, suspicions.get(member.name), clock) for member in members),
         events=_latest_events(node, cases, clock),
         agreement=agreement,
-        holds=hold_rows(node.members()),
+        holds=hold_rows(node.notable_members()),
         hold_events=cases.holds.events(clock.moment),
     )
-
-
-def member_rows(node: SerfNode, clock: WallClock) -> tuple[MemberOverview, ...]:
-    """Return the overview's row for each member that `node` knows."""
-    suspicions = node.swim.view.suspicions
-    return tuple(member_row(member, suspicions.get(member.name), clock) for member in node.members())
 
 
 def member_row(member: SerfMember, suspicion: Suspicion | None, clock: WallClock) -> MemberOverview:
@@ -81,16 +80,16 @@ def _latest_events(node: SerfNode, cases: MemberHistory, clock: WallClock) -> tu
 
 
 def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, MemberHistoryEntry]]:
-    """Yield (member name, entry) for all recorded history entries.
+    """Yield (member name, entry) for the entries of the most recently updated histories.
 
     A live member without a history has only joined. Its join event is derived from the member list.
     """
     from gossip.agent.diagnosis.member_history import MemberHistoryEntry
 
-    for name, case in cases:
+    for name, case in deque(cases, LATEST_EVENTS):
         for entry in case.entries:
             yield name, entry
-    for member in node.members():
+    for member in node.notable_members():
         if cases.case(member.name) is None and member.status is MemberStatus.ALIVE:
             yield (
                 member.name,

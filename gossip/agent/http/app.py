@@ -31,7 +31,7 @@ from msgspec.structs import replace
 
 from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
-from gossip.agent.http.metrics import Metrics
+from gossip.agent.http.metrics import Metrics, count_departed
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.serf.effects import MemberEvent
 from gossip.serving.connection_limits import ConnectionLimits
@@ -90,11 +90,7 @@ class HttpApp:
         self.address = listener.address
         self.metrics = Metrics(agent, sections)
         api = Api(agent)
-
-        async def cluster() -> object:
-            return api.overview()
-
-        self._live = EventBroadcaster({"cluster": cluster} | {each.name: each.read for each in sections})
+        self._live = EventBroadcaster({"cluster": api.live} | {each.name: each.read for each in sections})
         self._observers = (self._live.observe, self.metrics.observe)
         self._driver = agent.driver
         routes: Routes = {
@@ -171,10 +167,15 @@ class Api:
             ("GET", "/readyz"): self._readiness,
         }
 
-    def overview(self) -> dict[str, object]:
+    async def live(self) -> dict[str, object]:
+        """Return the dashboard's view of the cluster, which only counts most departed members."""
+        driver = self._agent.driver
+        return self.overview(is_brief=True) | {"departed": count_departed(driver.node, driver.now())}
+
+    def overview(self, *, is_brief: bool = False) -> dict[str, object]:
         """Return the current view of the cluster."""
         agent = self._agent
-        return as_json_object(overview(agent.driver, agent.cases, agent.agreement.look()))
+        return as_json_object(overview(agent.driver, agent.cases, agent.agreement.look(), is_brief=is_brief))
 
     async def _members(self, _request: Request) -> Response:
         return as_json(self.overview())

@@ -39,6 +39,7 @@ from gossip.version import build
 if TYPE_CHECKING:
     from gossip.agent.agent import Agent, Section
     from gossip.serf.members import SerfMember
+    from gossip.serf.node import SerfNode
 
 DELAY_WINDOW = 60.0
 """The event loop delay metric reports the maximum over this many seconds."""
@@ -105,16 +106,13 @@ class Metrics:
 
     def _members(self) -> Iterator[Family]:
         node = self._agent.driver.node
-        members = node.members()
+        members, departed = node.notable_members(), count_departed(node, self._agent.driver.now())
         by_status = Counter(member.status for member in members)
         counts = {s.name.lower(): by_status[s] for s in MemberStatus if s is not MemberStatus.NONE}
+        counts.update(left=departed["left"], failed=departed["failed"])
         yield Family("gossip_members", "gauge", "Members by status.", counts, "status")
-        since = self._agent.driver.now() - RECENT_DEPARTURE
-        recent = sum(
-            member.status is MemberStatus.FAILED and member.changed_at >= since for member in members
-        )
         text = "Members that failed in the last ten minutes, and have not returned."
-        yield single("gossip_members_recently_failed", "gauge", text, recent)
+        yield single("gossip_members_recently_failed", "gauge", text, departed["recently_failed"])
         by_phase = Counter(hold.phase for hold in hold_rows(members))
         holds = {phase.value: by_phase[phase] for phase in Phase}
         yield Family("gossip_holds", "gauge", "Deploys and drains of all members.", holds, "phase")
@@ -178,6 +176,15 @@ class Metrics:
         )
         text = "Resident memory."
         yield single("process_resident_memory_bytes", "gauge", text, pages * os.sysconf("SC_PAGE_SIZE"))
+
+
+def count_departed(node: SerfNode, now: float) -> dict[str, int]:
+    """Return how many members have left, have failed, and have failed within `RECENT_DEPARTURE`."""
+    members, failed = node.members(), MemberStatus.FAILED
+    times = [member.changed_at for member in members if member.status is failed]
+    recent = sum(now - at <= RECENT_DEPARTURE for at in times)
+    left = len(members) - node.count_alive() - len(times)
+    return {"left": left, "failed": len(times), "recently_failed": recent}
 
 
 def checksum(members: Iterable[SerfMember]) -> int:

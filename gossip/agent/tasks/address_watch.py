@@ -107,7 +107,7 @@ def _sources_towards_peers(agent: "Agent", *, ipv6: bool) -> set[str]:
     """Return the local addresses of one family at which the routes to seeds and other members start."""
     node = agent.driver.node
     peers = [to for seed in node.seeds.of_kind(*SeedKind) for to in node.seeds.addresses(seed)]
-    peers += [member.address for member in node.members() if member.name != node.name]
+    peers += [member.address for member in node.notable_members() if member.name != node.name]
     usable = [to for to in peers if is_routable(to.host) and is_ipv6(to.host) == ipv6]
     return set(map(source_towards, usable[:MAX_ROUTE_LOOKUPS]))
 

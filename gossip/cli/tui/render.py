@@ -9,7 +9,7 @@ from unicodedata import east_asian_width
 
 from gossip.cli.hold_format import hold_texts
 from gossip.cli.tui.traffic import NO_TRAFFIC, TrafficReport
-from gossip.drain.holds import HOLD, REASON
+from gossip.drain.holds import REASON
 from gossip.drain.protocol import TAG, in_name
 from gossip.ipc.departures import earlier_departures, is_recent
 from gossip.ipc.overview_bodies import (
@@ -20,7 +20,7 @@ from gossip.ipc.overview_bodies import (
     Overview,
     TimelineEvent,
 )
-from gossip.serf.tags import SERVICE
+from gossip.serf.tags import HOLD, SERVICE
 from gossip.text.escape import printable
 from gossip.text.phrases import duration_text
 

@@ -221,7 +221,10 @@ async def test_earlier_departures_are_counted_and_listed_on_request():
             assert "1 failed; 349 failed earlier" in viewer.page.inner_text("#summary")
             assert viewer.page.locator("#members tr").count() == 9
             viewer.page.click("text=Show 698 earlier departures")
-            assert viewer.page.locator("#members tr").count() == 707
+            playwright.expect(viewer.page.locator("#members tr")).to_have_count(707, timeout=TIMEOUT * 1000)
+            viewer.page.reload()
+            viewer.page.fill("#filter", "old-0")
+            viewer.page.wait_for_selector("#members tr:has-text('old-0')")
             assert viewer.faults == []
             browser.close()
 

@@ -3,6 +3,7 @@
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from gossip.ipc.departures import RECENT_DEPARTURE
+from gossip.serf.members import SerfMember
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Alive, Dead
@@ -23,6 +24,18 @@ def add_departures(node, now, address):
         node.receive_packet([encode(alive), encode(dead)], address, now)
         if number < 698:
             node.member(name).changed_at -= RECENT_DEPARTURE + 1
+
+
+def count_reads(monkeypatch):
+    """Return a set that collects the names of the members whose tags or address are read from now on."""
+    names = set()
+
+    def counting(original):
+        return property(lambda member: names.add(member.name) or original.fget(member))
+
+    for field in ("tags", "address"):
+        monkeypatch.setattr(SerfMember, field, counting(getattr(SerfMember, field)))
+    return names
 
 
 @asynccontextmanager

@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from gossip.ipc.client import Client
 from gossip.swim.config import SwimConfig
 from tests.compat.versions import GOSSIP, agree, program_of
 from tests.support.agents import OURS, SERF
@@ -44,6 +45,9 @@ def test_tags_events_and_leaves_of_every_version_reach_every_other(cluster, tmp_
         assert agent.wait(GOSSIP) == 0
     expected = {agent.name: "alive" for agent in staying} | {agent.name: "left" for agent in leaving}
     eventually(lambda: all(agent.statuses() == expected for agent in staying), GOSSIP, "three to have left")
+    for agent in staying:  # a deploy's poll has a field that only this version knows
+        with Client(agent.rpc) as client:
+            assert {member.name for member in client.notable_members()} == expected.keys()
 
 
 @pytest.mark.system

@@ -24,6 +24,7 @@ READS = {
     "local_state",
     "member",
     "members",
+    "notable_members",
     "own_state",
     "pending_broadcasts",
     "rejected",

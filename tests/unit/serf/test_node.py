@@ -830,3 +830,9 @@ def test_last_heard_starts_when_the_first_peer_joins():
     rig.advance(1.0)
     rig.merge(None, row("n2"))
     assert rig.node.last_heard == arrival
+
+
+def test_all_members_of_a_small_cluster_are_notable():
+    rig = Rig(members=["n1", "n2"])
+    rig.fail("n1")
+    assert rig.node.notable_members() == rig.node.members()

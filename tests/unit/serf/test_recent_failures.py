@@ -3,7 +3,7 @@
 import pytest
 
 from gossip.serf.config import SerfConfig
-from gossip.serf.recent_failures import PING_PERIOD, RETURN_PINGS, SENDERS
+from gossip.serf.recent_failures import MAX_CANDIDATES, PING_PERIOD, RETURN_PINGS, SENDERS
 from gossip.swim.config import SwimConfig
 from gossip.wire.messages import Ping
 from tests.unit.serf.harness import Rig, alive, host
@@ -62,3 +62,14 @@ def test_leaving_node_sends_no_pings():
     rig = rig_with_failures(1)
     rig.node.begin_leave(rig.now)
     assert pinged(rig, 3) == []
+
+
+def test_round_considers_a_limited_number_of_failed_members():
+    names = [f"n{number}" for number in range(100, 100 + 2 * MAX_CANDIDATES)]
+    config = SerfConfig(swim=SwimConfig(return_pings=len(names), recall_departures=True))
+    rig = Rig(config, members=names, tags={"role": "lb"})
+    rig.quiet()
+    for name in names:
+        rig.fail(name)
+    assert len(pinged(rig, 1)) == MAX_CANDIDATES
+    assert set(pinged(rig, 20)) == set(names)

@@ -5,7 +5,8 @@ import pytest
 from gossip.serf.config import SerfConfig
 from gossip.serf.effects import Effect, MemberEvent, MemberFailed
 from gossip.serf.members import MemberStatus
-from gossip.serf.roster import MAX_REAPED, REAP, PruneDue, Roster
+from gossip.serf.roster import MAX_REAPED, NOTABLE_DEPARTURES, REAP, PruneDue, Roster
+from gossip.serf.tags import encode_tags
 from gossip.swim.config import SwimConfig
 from gossip.swim.evidence import Evidence
 from gossip.swim.timers import Deadlines
@@ -435,3 +436,21 @@ def test_only_the_latest_pruned_members_are_still_known_to_have_departed():
     assert not harness.roster.members
     assert harness.roster.departed("n0") is None
     assert harness.roster.departed("n1").status is LEFT
+
+
+@pytest.mark.parametrize("status", [LEFT, FAILED])
+def test_earlier_departure_is_notable_only_with_a_hold_as_a_balancer_or_after_its_return(status):
+    harness = Harness()
+    roster = harness.roster
+    for name, tags in {"n1": {}, "n2": {"hold.a": ""}, "n3": {"lb_drain": "4"}}.items():
+        roster.joined(alive(name, meta=encode_tags(tags)), 0.0)
+        roster.gone(name, EVIDENCE, 0.0, has_left=status is LEFT)
+    latest = [f"n{4 + number}" for number in range(NOTABLE_DEPARTURES)]
+    for name in latest:
+        harness.put(name, status)
+    assert list(roster.notable) == ["n2", "n3", *latest]
+    assert harness.status("n1") is status
+    roster.joined(alive("n1"), 1.0)
+    assert list(roster.notable) == list(roster.members)
+    roster.reap(1e6)
+    assert list(roster.notable) == ["n1"]
