@@ -22,7 +22,7 @@ class PolicySnapshot(Struct, frozen=True, kw_only=True):
 
     config: PlanConfig
     min_servers: int  # the number of servers that each backend keeps in rotation
-    members: Mapping[str, MemberState]
+    members: Mapping[str, MemberState]  # may omit those that are not notable and have no server
     reported: ReportedCauses
     plan: Plan
     state: PolicyState

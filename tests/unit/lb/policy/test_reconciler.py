@@ -12,6 +12,7 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.roster import NOTABLE_DEPARTURES
 from gossip.serf.tags import encode_tags
 from gossip.swim.effects import NameConflict
 from gossip.swim.evidence import Evidence, ProbeRecord
@@ -21,7 +22,7 @@ from gossip.wire.serf_messages import UserEvent
 from lb.policy.decision import Note, Topic
 from lb.policy.health import Health
 from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
-from lb.policy.reconciler import Reconciler
+from lb.policy.reconciler import RESYNC_INTERVAL, Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
@@ -302,6 +303,29 @@ def test_a_successor_is_alive_at_the_same_address_and_port():
     rig.suspect("web-7")
     answering = {(name, "web", ""): Health.UP for name in ("n1", "n2", "n3")}
     step = lb.handle_timeout(answering, rig.now)
+    assert [(change.member, change.successor) for change in step.decision.changes] == [("n1", "web-9")]
+
+
+def test_earlier_departure_is_read_only_while_it_has_a_server(monkeypatch):
+    rig, lb = Rig(members=("db-1",)), reconciler()
+    for name in ("n1", "n2"):
+        rig.retag(name, **BACKEND)
+    lb.begin(rig.node, rig.now)
+    lb.handle_timeout({}, rig.now + 5)
+    rig.fail("n1", 2)
+    departed = [f"n{10 + number}" for number in range(2 * NOTABLE_DEPARTURES)]
+    for name in departed:
+        rig.hear(alive(name))
+        rig.leave(name)
+    lb.observe(rig.effects(), rig.now + 5)
+    monkeypatch.delattr(type(rig.node), "members")
+    healthy = {server.key: Health.UP for server in lb.plan.servers}
+
+    rig.now += RESYNC_INTERVAL
+    lb.handle_timeout(healthy, rig.now)
+    assert lb.snapshot.members.keys() == {"me", "db-1", "n1", "n2", *departed[-NOTABLE_DEPARTURES:]}
+    rig.hear(alive("web-9", addr=host("n1")))
+    step = lb.handle_timeout(healthy, rig.now)
     assert [(change.member, change.successor) for change in step.decision.changes] == [("n1", "web-9")]
 
 
