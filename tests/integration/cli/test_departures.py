@@ -60,6 +60,7 @@ def output_of(rpc, *words, on_terminal=False):
 
 
 @pytest.mark.system
+@pytest.mark.trio
 async def test_only_an_unfiltered_terminal_omits_departures_and_nothing_raises_an_alarm():
     def check(rpc, http):
         shown = output_of(rpc, "members", on_terminal=True)
