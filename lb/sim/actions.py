@@ -151,7 +151,7 @@ class SiteActions:
         yield name
         yield float(downtime)
         old = self._host(name)
-        before = self._host(other) if other else None
+        before = self._cluster.driver.at[self._host(other).address] if other else None
         if before is not None and (before.node is not None or self._servers.runs(before)):
             before = None  # the other host's address is still in use
         if old.node is None:

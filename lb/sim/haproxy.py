@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from lb.sim.servers import SocketAddress
 
 CHECK_TIMEOUT = 2.0
-SYN_RETRY = 1.0
-"""Seconds after which TCP repeats the lost SYN of a health check."""
+TCP_RETRY = 1.0
+"""Seconds after which TCP repeats a lost response, or the lost SYN of a health check."""
 CONNECT_TIMEOUT, STICKY_CONNECT_TIMEOUT = 4.0, 12.0
 MAX_SPREAD = 0.01
 """Seconds within which a new worker starts the first check of each server."""
@@ -276,6 +276,7 @@ class SimulatedHAProxy:
         else:
             must_pass = line.backend in serving or self._waiting.limit > 0
             server = WorkerServer(line, self._schedule.now, is_up=not must_pass)
+            server.is_drained = line.key in self._drained
             self._check_after(0.0, worker, server)
         worker.servers[line.key] = server
         if line.key in self._disabled:
@@ -371,7 +372,7 @@ class SimulatedHAProxy:
     def _send_check(self, worker: SimulatedWorker, server: WorkerServer, waited: float) -> None:
         found, at = self._connect(server.address), self._schedule.now
         if found is ConnectFailure.SILENT and not waited:
-            self._schedule.at(at + SYN_RETRY, partial(self._send_check, worker, server, SYN_RETRY))
+            self._schedule.at(at + TCP_RETRY, partial(self._send_check, worker, server, TCP_RETRY))
             return
         if isinstance(found, ServerProcess) and not found.passes_check:
             found = ConnectFailure.UNHEALTHY
@@ -493,16 +494,21 @@ class SimulatedHAProxy:
         address: SocketAddress,
         attempt: int,
         outcome: Outcome,
+        silent_for: float = 0.0,
     ) -> None:
         """End the attempt, now that the server has had the time to respond or the client has given up."""
         process = request.process
         if request.tries != attempt or process is None or not process.is_running:
             return
-        if self._connect(address) is ConnectFailure.SILENT:
-            lost = partial(self._lost, request, worker, server, attempt)
-            self._schedule.at(self._schedule.now + KEEPALIVE_TIMEOUT, lost)
+        is_silent = self._connect(address) is ConnectFailure.SILENT
+        if is_silent and silent_for < KEEPALIVE_TIMEOUT:
+            again = partial(self._finish, request, worker, server, address, attempt, outcome)
+            self._schedule.at(self._schedule.now + TCP_RETRY, partial(again, silent_for + TCP_RETRY))
             return
         del process.on_death[request]
+        if is_silent:
+            self._lost(request, worker, server, attempt)
+            return
         server.end_attempt(outcome)
         if outcome is Outcome.ABANDONED:
             self._end(request, worker, ABANDONED)

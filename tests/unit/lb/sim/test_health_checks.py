@@ -7,7 +7,7 @@ import pytest
 from gossip.sim.schedule import Schedule
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import AttemptCounters, CheckState, Traffic
-from lb.sim.haproxy import CHECK_TIMEOUT, MAX_SPREAD, SYN_RETRY, SimulatedHAProxy
+from lb.sim.haproxy import CHECK_TIMEOUT, MAX_SPREAD, TCP_RETRY, SimulatedHAProxy
 from lb.sim.servers import ConnectFailure, Outcome
 from lb.sim.worker_server import DOWNINTER, FALL, FASTINTER, INTER, WorkerServer
 
@@ -19,7 +19,7 @@ PLAN = make_plan([Registration("web", "web-1", "10.0.0.1", 80, 100)], PlanConfig
     ("second_syn", "duration", "result"),
     [
         (ConnectFailure.SILENT, CHECK_TIMEOUT, CheckState.UNREACHABLE),
-        (ConnectFailure.REFUSED, SYN_RETRY, CheckState.REFUSED),
+        (ConnectFailure.REFUSED, TCP_RETRY, CheckState.REFUSED),
     ],
 )
 def test_check_repeats_a_lost_syn_within_its_timeout(second_syn, duration, result):
