@@ -12,9 +12,21 @@ from tests.unit.sim.harness import Watcher, advance, agree, block, cluster_of, s
 LAN = SerfConfig(swim=SwimConfig.lan())
 
 
+def refute_a_suspicion(cluster, host):
+    """Raise the incarnation of `host` without a change of its tags."""
+    before = host.node.swim.table.me.incarnation
+    cluster.stall(host, PauseMode.ALL)
+    until(cluster, lambda: host.name in cluster.hosts["n0"].node.suspects(), within=20)
+    cluster.resume(host)
+    advance(cluster, 10)
+    assert host.node.swim.table.me.incarnation > before
+
+
 def miss_a_departure(how, seed):
     """Return a cluster in which `n1` is suspended, and SWIM has forgotten the departed `n2` elsewhere."""
     cluster = cluster_of(5, LAN, seed=seed)
+    if seed % 2:
+        refute_a_suspicion(cluster, cluster.hosts["n2"])
     block(cluster, ["n1"], cluster.hosts, both_ways=True)
     cluster.stall(cluster.hosts["n1"], PauseMode.ALL)
     (cluster.leave if how == "leave" else cluster.crash)(cluster.hosts["n2"])
