@@ -12,14 +12,14 @@ server is absent from that list, no request refers to the server again.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Mapping
 
 from lb.policy.view import ServerName, Servers
 
 MAX_LISTED_REQUESTS = 10_000
 """With more requests in flight, the streams are not listed. The list takes about 300 bytes per request."""
 MAX_UNVERIFIED_TIME = 600
-"""Seconds out of service after which only a listed request keeps a server from being deleted."""
+"""Seconds in maintenance after which only a listed request keeps a server from being deleted."""
 
 _SET_DEADLINE = "experimental-mode on;set var proc.lb_deleting_until"
 LIST_STREAMS = f"{_SET_DEADLINE} date(10);show sess"
@@ -39,12 +39,13 @@ def can_list_streams(servers: Servers) -> bool:
     return sum(server.requests for server in servers.values()) <= MAX_LISTED_REQUESTS
 
 
-def deletable(closed: Iterable[ServerName], servers: Servers, streams: str | None) -> list[ServerName]:
-    """Return the `closed` servers that nothing refers to. They are in maintenance, and have no requests.
+def deletable(closed_at: Mapping[ServerName, float], streams: str | None, now: float) -> list[ServerName]:
+    """Return the servers that nothing refers to. `closed_at` says since when each is in maintenance.
 
     `streams` is the response to `LIST_STREAMS`, or None if the streams were not listed.
     """
+    closed = list(closed_at)
     if streams is None or _SCRAPE.search(streams):
-        closed = [name for name in closed if servers[name].unchanged_for >= MAX_UNVERIFIED_TIME]
+        closed = [name for name in closed if now >= closed_at[name] + MAX_UNVERIFIED_TIME]
     in_use = {ServerName(*name) for name in _SERVER.findall(streams or "")}
     return [name for name in closed if name not in in_use]

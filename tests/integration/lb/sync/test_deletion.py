@@ -166,12 +166,16 @@ async def test_only_a_scrape_that_begins_during_a_deletion_omits_servers_in_main
 
 async def test_site_with_too_many_streams_to_list_deletes_only_after_a_long_time(site, monkeypatch):
     monkeypatch.setattr(deletion, "MAX_LISTED_REQUESTS", 0)
+    monkeypatch.setattr(deletion, "MAX_UNVERIFIED_TIME", 1)
     gate = Gate()
     async with web_servers("b", gate=gate) as ports, site.running(site.content({"a": free_port(), **ports})):
         async with request(site.port, "/"):
             await eventually_async(lambda: gate.requests)
-            await assert_closed_but_not_deleted(site)
-            monkeypatch.setattr(deletion, "MAX_UNVERIFIED_TIME", 0)
+            async for attempt in Retry():
+                with attempt:
+                    assert (await view_of_a(site)).unchanged_for >= 1
+            await site.haproxy.runtime.delete([A])
+            assert "a" in await names(site), "only the time in maintenance counts"
             await wait_until_deleted(site)
         gate.open()
 
