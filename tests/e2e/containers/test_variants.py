@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from tests.e2e.containers.engine import ComposeSite, Images, docker
+from tests.e2e.containers.engine import BUILD_TIMEOUT, ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.urls import urlopen
@@ -16,6 +16,7 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
 SIDECAR = "compose.sidecar.yaml"
+SHARED_NETWORK = ("compose.yaml", "tests/e2e/containers/shared-network.yaml")
 LABELS = "compose.labels.yaml"
 TWO = ("compose.yaml", "compose.two-haproxy.yaml")
 
@@ -29,11 +30,17 @@ def serves(site: ComposeSite, *services: str) -> bool:
     return is_served_by(site, {site.container(service).id for service in services})
 
 
+def test_sidecar_example_builds_and_serves(new_site: Callable[..., ComposeSite], agent_image: str) -> None:
+    with new_site(SIDECAR) as site:
+        site.compose("up", "-d", "--build", timeout=BUILD_TIMEOUT)
+        eventually(lambda: serves(site, "web-1", "web-2"), 60, "both web servers serve")
+
+
 def test_sidecar_leaves_with_its_server_and_follows_it_into_a_new_namespace(
     new_site: Callable[..., ComposeSite], agent_image: str
 ) -> None:
-    with new_site(SIDECAR) as site:
-        site.up()
+    with new_site(*SHARED_NETWORK) as site:
+        site.up(web=0)
         eventually(lambda: serves(site, "web-1", "web-2"), 60, "both web servers serve")
         web, agent = site.container("web-1"), site.container("web-1-agent")
         docker("restart", "-t", "5", web.id)
@@ -92,6 +99,7 @@ def digest(site: ComposeSite, service: str) -> str:
 
 def test_two_balancers_agree_after_every_change(new_site: Callable[..., ComposeSite]) -> None:
     with new_site(*TWO) as site:
+        site.compose("build", "haproxy-2", timeout=BUILD_TIMEOUT)
         for count in (2, 4, 3):
             site.up(web=count)
             for service in ("haproxy", "haproxy-2"):

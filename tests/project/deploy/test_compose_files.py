@@ -52,5 +52,9 @@ def containers(configuration):
 def test_both_paths_give_the_same_containers_and_the_root_has_its_own_key(configuration, tmp_path, site):
     in_root, in_deploy = map(configuration, SITES[site])
     assert containers(in_root) == containers(in_deploy)
+    assert in_root.get("networks") == in_deploy.get("networks")
+    for services in (in_root["services"], in_deploy["services"]):
+        built = [service["image"] for service in services.values() if "build" in service]
+        assert len(built) == len(set(built)), "BuildKit fails if two builds write one name"
     assert in_root["volumes"] == in_deploy["volumes"]
     assert in_root["secrets"]["gossip_key"]["file"] == str(tmp_path / "gossip.key")
