@@ -9,6 +9,7 @@ import pytest
 
 from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES, ROOT, EngineError, Images
+from tests.e2e.containers.readme_site import SETTINGS
 from tests.e2e.containers.rig import NEEDS_RIG, DockerHost, Rig, docker_hosts
 from tests.e2e.containers.swarm import APPLICATION, COMPOSE_PAGE
 from tests.e2e.https.manual import SHOP, blocks
@@ -59,6 +60,8 @@ def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFacto
             shutil.copytree(ROOT / "deploy/compose", made.home / host.name)
             made.type(host, f"install -m 640 {images.key} gossip.key")
         made.balancer.load(f"{images.prefix}-haproxy", prefix=images.prefix)
+        (made.home / made.balancer.name / "lb").mkdir()
+        (made.home / made.balancer.name / "lb/lb.toml").write_text(SETTINGS)
         made.type(made.balancer, start_balancer)
         for host in made.servers:
             host.load(BASES[1], build_agent(images), prefix=images.prefix)
@@ -81,7 +84,7 @@ def test_good_release_loses_no_request(site: LabelledSite) -> None:
 def test_release_that_answers_500_is_rejected(site: LabelledSite) -> None:
     old = site.containers()
     with site.rig.on_switch(), site.load() as load, pytest.raises(EngineError, match="removing the new"):
-        site.update(site.servers[0], "errors")
+        site.update(site.servers[0], "failing-posts")
     log.info("release that answers 500: %s", load)
     assert set(load.problems) == {"500"}
     assert site.containers() == old

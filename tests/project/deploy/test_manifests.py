@@ -90,6 +90,7 @@ def kustomized(folder: Path, text: str) -> dict[tuple[str, str], dict]:
     """Return the objects of a user's kustomization, by kind and name."""
     shutil.copytree(DEPLOY / "kubernetes", folder / "gossip")
     (folder / "kustomization.yaml").write_text(text)
+    (folder / "lb.toml").write_text(*blocks("howto/kubernetes.md", "Write the settings"))
     command = ["kubectl", "kustomize", str(folder)]
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
     assert done.returncode == 0, done.stderr
@@ -140,7 +141,8 @@ def test_kubernetes_page_turns_on_the_soak_and_the_http_check_of_the_readiness_p
         kubernetes_validate.validate(document, OLDEST_KUBERNETES, strict=True)
     found = containers([made["Deployment", name]["spec"]["template"]["spec"] for name in ("web", "haproxy")])
     variables = {item["name"]: item.get("value") for item in found["haproxy"]["env"]}
-    config = load_lb_config({}, None, {name: variables[name] for name in variables if "_LB_" in name})
+    environ = {name: variables[name] for name in variables if "_LB_" in name}
+    config = load_lb_config({}, tmp_path / "lb.toml", environ)
     probe = found["web"]["readinessProbe"]["exec"]["command"]
     assert {f"--check={config.health_check}", "--soak=10s"} <= set(probe)
 
@@ -148,9 +150,19 @@ def test_kubernetes_page_turns_on_the_soak_and_the_http_check_of_the_readiness_p
 def nomad_groups(folder: Path, variables: str) -> list[dict]:
     """Return the job's groups as Nomad parses them. That needs no server."""
     (folder / "site.vars").write_text(variables)
-    command = [NOMAD, "job", "run", "-output", f"-var-file={folder}/site.vars", NOMAD_JOB]
+    (folder / "lb.toml").write_text(*blocks("howto/nomad.md", "Write the settings"))
+    command = [
+        NOMAD,
+        "job",
+        "run",
+        "-output",
+        f"-var-file={folder}/site.vars",
+        shutil.copy(NOMAD_JOB, folder),
+    ]
     environ = {"CHECKPOINT_DISABLE": "1", "NOMAD_ADDR": f"unix://{folder}/no-server"}
-    done = subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=60)
+    done = subprocess.run(
+        command, cwd=folder, env=environ, capture_output=True, text=True, check=False, timeout=60
+    )
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)["Job"]["TaskGroups"]
 
@@ -172,6 +184,8 @@ def test_nomad_page_turns_on_the_soak_and_the_http_check(tmp_path):
     web, haproxy = nomad_groups(tmp_path, blocks("howto/nomad.md", "Start the site")[0])
     assert [task["Name"] for task in web["Tasks"]] == ["web", "soak"]
     assert nomad_checks(web) == ["health", "soak"]
+    assert web["Services"][1]["Checks"][0]["Header"] == {"Host": ["shop.example.com"]}
+    assert "gossip_page" in json.dumps(haproxy)
     assert "GOSSIP_LB_HEALTH_CHECK=/healthz" in json.dumps(haproxy)
 
 

@@ -38,6 +38,7 @@ class Site(ABC):
         self.addresses = [node.address for node in self.nodes]
         self.settings = home / "site" / self.settings_file
         self.settings.parent.mkdir()
+        self.settings.with_name("lb.toml").write_text(*self.blocks("Write the settings"))
         self.release = "1"
 
     @abstractmethod

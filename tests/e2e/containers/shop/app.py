@@ -10,17 +10,22 @@ import socket
 import sys
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 FAULT = os.environ.get("FAULT", "")
 WARM_AT = time.monotonic() + (25 if FAULT == "warm-up" else 0)
 POST_TIME = 0.3
+REPORT_TIME = 7
 SLOW_TIME = 20
+DATABASE_OUTAGE = Path("/dev/shm/database-outage")
 
 
-def status_of(path: str) -> int:
+def status_of(method: str, path: str) -> int:
     if FAULT == "failing-check" or time.monotonic() < WARM_AT:
         return 503
-    if FAULT == "status-500":
+    if FAULT == "status-500" or DATABASE_OUTAGE.exists():
+        return 500
+    if FAULT == "failing-posts" and method == "POST":
         return 500
     return 500 if FAULT == "errors" and path != "/healthz" else 200
 
@@ -39,14 +44,15 @@ class Handler(BaseHTTPRequestHandler):
         if self.path == "/slow":
             time.sleep(SLOW_TIME)
         body = json.dumps({"host": socket.gethostname()}).encode()
-        self.send_response_only(status_of(self.path))
+        self.send_response_only(status_of(self.command, self.path))
         self.send_header("Content-Length", str(len(body)))
+        self.send_header("X-Client", self.headers.get("X-Forwarded-For", ""))
         self.end_headers()
         self.wfile.write(body)
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        time.sleep(POST_TIME)
+        time.sleep(REPORT_TIME if self.path == "/report" else POST_TIME)
         self.do_GET()
 
 

@@ -1,0 +1,126 @@
+"""Each recipe has the settings that its guarantees need, so that a fix cannot reach only some recipes."""
+
+import re
+
+import pytest
+import yaml
+
+from tests.e2e.https.manual import blocks
+from tests.support.paths import ROOT
+
+GRACE_PERIOD, SLOW_POST, SHUTDOWN = 5, 7, 5
+"""Seconds for the files of the last pages, for the last request, and for the application's exit."""
+
+
+def files(*patterns: str) -> str:
+    return "".join(file.read_text() for pattern in patterns for file in sorted(ROOT.glob(pattern)))
+
+
+def code(page: str, *headings: str) -> str:
+    return "".join(block for heading in headings for block in blocks(page, heading))
+
+
+def kubernetes() -> str:
+    components = yaml.safe_load(blocks("howto/kubernetes.md", "Start the site")[0])["components"]
+    patches = (name.replace("gossip", "deploy/kubernetes") + "/*" for name in components)
+    page = code("howto/kubernetes.md", "Write the settings", "Start the site")
+    return files("deploy/kubernetes/web.yaml", *patches) + page
+
+
+README_SETTINGS = blocks("../README.md", "Start the site")[2]
+RECIPES = {
+    "readme": [code("../README.md", "Start the site", "Deploy a release")],
+    "production": [files("examples/production/**/*.*")],
+    "sidecar": [files("examples/sidecar/**/*.*"), code("howto/containers.md", "Run the agent as a sidecar")],
+    "labels": [
+        files("deploy/compose/balancer.yaml", "deploy/compose/host.yaml"),
+        code("howto/containers.md", "Run on several hosts", "Deploy a new version"),
+        README_SETTINGS,
+    ],
+    "hosts": [files("docs/tutorial.md")],
+    "swarm": [files("deploy/swarm/stack.yaml", "docs/howto/swarm.md"), README_SETTINGS],
+    "nomad": [files("deploy/nomad/*"), code("howto/nomad.md", "Write the settings", "Start the site")],
+    "kubernetes": [kubernetes()],
+}
+"""What a reader copies and types."""
+
+OTHERS = "others"
+LIMIT = ()
+"""The recipe does not give the guarantee."""
+NAMED_BY_VARIABLE = (r"GOSSIP_LB_CONFIG: .?\$\{LB_CONFIG", "LB_CONFIG=/etc/gossip/lb.toml")
+NEEDS = {
+    "a page keeps its files": {OTHERS: ['page_cookie = "gossip_page"'], "hosts": LIMIT},
+    "a broken release stops without visitors": {
+        OTHERS: [r"update web --check \S+ --soak"],
+        "sidecar": ['health_check = "/"', "gossip ready"],
+        "hosts": ['health_check = "/', r"gossip deploy .*\|\| break"],
+        "swarm": ['health_check = "/"', "gossip, ready", "start-first, failure_action: rollback"],
+        "nomad": ['health_check += "/', r'health_check_host = "\w', "auto_revert += true"],
+        "kubernetes": ["--check=/", "GOSSIP_LB_HEALTH_CHECK"],
+    },
+    "a missing file removes no password": {
+        OTHERS: [r"GOSSIP_LB_CONFIG\b.*/lb.toml"],
+        "labels": NAMED_BY_VARIABLE,
+        "swarm": NAMED_BY_VARIABLE,
+        "nomad": [r"GOSSIP_LB_CONFIG\b.*/lb.toml", 'lb_config += "lb.toml"'],
+        "hosts": LIMIT,
+    },
+    "the application sees the client's address": {
+        OTHERS: ['"80:8080"'],
+        "labels": [r"haproxy\s+network_mode: host"],
+        "hosts": ["enable --now haproxy"],
+        "swarm": ["8080, .*mode: host", "8443, .*mode: host"],
+        "nomad": ["static = var.http_port"],
+        "kubernetes": ["externalTrafficPolicy, value: Local"],
+    },
+}
+"""The patterns that each recipe must contain for each guarantee."""
+DRAINING_COMMANDS = {"labels": "./update web", "hosts": "gossip deploy"}
+"""These recipes drain with a command, because the application's stop signal bypasses the agent."""
+
+
+def text_of(recipe: str) -> str:
+    return re.sub(r"(?m)(^| )#.*", "", "\n".join(RECIPES[recipe]))
+
+
+def seconds(recipe: str, setting: str) -> int:
+    found = re.search(rf"(?:{setting})(?:, value)?\W+(\d+)", text_of(recipe))
+    assert found, f"{recipe} lacks {setting}"
+    return int(found[1])
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("guarantee", NEEDS)
+def test_recipe_has_the_settings_of_the_guarantee(recipe, guarantee):
+    patterns = NEEDS[guarantee].get(recipe, NEEDS[guarantee][OTHERS])
+    assert [pattern for pattern in patterns if not re.search(pattern, text_of(recipe))] == []
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_planned_stop_has_time_for_a_slow_post(recipe):
+    if recipe in DRAINING_COMMANDS:
+        assert DRAINING_COMMANDS[recipe] in text_of(recipe)
+        return
+    drain = seconds(recipe, "GOSSIP_LEAVE_TIMEOUT")
+    assert drain > GRACE_PERIOD + SLOW_POST
+    assert seconds(recipe, "stop_grace_period|kill_timeout|terminationGracePeriodSeconds") >= drain + SHUTDOWN
+
+
+@pytest.mark.parametrize("recipe", ["swarm", "nomad", "kubernetes"])
+def test_load_balancer_of_a_cluster_has_time_for_a_slow_post(recipe):
+    assert seconds(recipe, "GOSSIP_LB_STOP_TIMEOUT") > SLOW_POST
+
+
+def test_docker_can_restart_every_container_by_itself():
+    names = ["examples/production/compose", "examples/sidecar/compose"]
+    names += [f"deploy/compose/{name}" for name in ("balancer", "host", "sidecar")]
+    for text in (blocks("../README.md", "Start the site")[1], *(files(f"{name}.yaml") for name in names)):
+        for service in yaml.safe_load(text)["services"].values():
+            assert service["restart"] == "unless-stopped"
+            assert service.get("network_mode") in (None, "host")
+
+
+def test_no_template_keeps_querying_the_nomad_servers():
+    templates = re.findall(r"template \{\s+data += local\.(.*?)\}", text_of("nomad"), re.DOTALL)
+    assert templates
+    assert all(re.search("once += true", template) for template in templates)
