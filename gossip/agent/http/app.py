@@ -90,12 +90,19 @@ class HttpApp:
         self.address = listener.address
         self.metrics = Metrics(agent, sections)
         api = Api(agent)
-        self._live = EventBroadcaster({"cluster": api.live} | {each.name: each.read for each in sections})
-        self._observers = (self._live.observe, self.metrics.observe)
+
+        async def cluster() -> object:
+            return api.overview()
+
+        readers = {each.name: each.read for each in sections}
+        self._live = EventBroadcaster({"cluster": cluster} | readers)
+        self._brief = EventBroadcaster({"cluster": api.brief_overview} | readers)  # for the dashboard
+        self._observers = (self._live.observe, self._brief.observe, self.metrics.observe)
         self._driver = agent.driver
         routes: Routes = {
             ("GET", "/"): _show_page,
             ("GET", "/v1/events"): self._live.stream,
+            ("GET", "/v1/events/brief"): self._brief.stream,
             ("GET", "/v1/openapi.json"): _describe,
             ("GET", "/metrics"): self.metrics.show,
             **api.routes,
@@ -112,12 +119,14 @@ class HttpApp:
     def wake(self) -> None:
         """Notify open dashboards that something has changed."""
         self._live.wake()
+        self._brief.wake()
 
     async def run(self) -> None:
         """Serve until cancelled."""
         self._driver.observers += self._observers
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._live.run)
+            nursery.start_soon(self._brief.run)
             nursery.start_soon(self._server.run)
 
 
@@ -167,7 +176,7 @@ class Api:
             ("GET", "/readyz"): self._readiness,
         }
 
-    async def live(self) -> dict[str, object]:
+    async def brief_overview(self) -> dict[str, object]:
         """Return the dashboard's view of the cluster, which only counts most departed members."""
         driver = self._agent.driver
         return self.overview(is_brief=True) | {"departed": count_departed(driver.node, driver.now())}

@@ -1,10 +1,10 @@
 """Frequent work does not read the members that departed long ago."""
 
+import json
 from contextlib import closing
 
 import trio
 
-from gossip.agent.http.app import Api
 from gossip.deploy_host.real_host import RealHost, run_blocking
 from gossip.serf.roster import NOTABLE_DEPARTURES
 from gossip.serf.tags import encode_tags
@@ -16,7 +16,17 @@ from tests.integration.agent.churn_harness import add_departures, count_reads
 from tests.integration.agent.harness import running
 from tests.integration.agent.http.web import ask
 from tests.support.isolation import free_block
+from tests.support.urls import urlopen
+from tests.support.waiting import TIMEOUT
 from tests.unit.swim.harness import alive
+
+
+async def first_event(agent, path):
+    def read():
+        with urlopen(f"http://{agent.dashboard.address}{path}", timeout=TIMEOUT) as stream:
+            return next(json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
+
+    return await trio.to_thread.run_sync(read)
 
 
 def poll_like_a_deploy(agent):
@@ -42,7 +52,7 @@ async def test_polls_and_changes_read_only_notable_members_and_none_is_forgotten
 
         agent.driver.apply(lambda node, now: node.set_tags({"role": "lb"}, now))
         await trio.to_thread.run_sync(poll_like_a_deploy, agent)
-        live = await Api(agent).live()
+        live = await first_event(agent, "/v1/events/brief")
         await ask(agent, "/metrics")
         assert not agent.network.summary()
         assert not peer_balancers(agent)
@@ -51,3 +61,4 @@ async def test_polls_and_changes_read_only_notable_members_and_none_is_forgotten
         assert live["departed"] == {"left": 351, "failed": 350, "recently_failed": 1}
         await ask(agent, "/v1/members")
         assert len(read) == 702
+        assert len((await first_event(agent, "/v1/events"))["members"]) == 702
