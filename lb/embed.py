@@ -19,6 +19,7 @@ from gossip.serving.listening import listening
 from gossip.serving.log.exceptions import unwrap_group
 from gossip.serving.log.handlers import fields_in_messages
 from gossip.settings.duration import Seconds
+from gossip.system.addresses import is_ip_address
 from gossip.system.backoff import Backoff
 from lb.balancer import Balancer
 from lb.controller import Controller, DecisionTrigger
@@ -194,12 +195,7 @@ def with_agent_listeners(agent: AgentConfig, plan: PlanConfig) -> PlanConfig:
 
 def _is_on_loopback(config: AgentConfig) -> bool:
     host = config.bind_endpoint.host
-    if host == "localhost":
-        return True
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return False
+    return ip_address(host).is_loopback if is_ip_address(host) else host == "localhost"
 
 
 def _listeners(config: AgentConfig) -> Iterable[tuple[str, int]]:

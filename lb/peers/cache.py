@@ -11,7 +11,6 @@ Versions up to 0.4.0 wrote ``host:port``. `gossip.serf.seeds.SeedKind.CACHED` gi
 import logging
 import re
 from collections.abc import Iterable, Sequence
-from ipaddress import ip_address
 from pathlib import Path
 
 import trio
@@ -20,6 +19,7 @@ from gossip.agent.agent import Agent
 from gossip.serf.effects import Effect, MemberEvent
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serving.listening import listening
+from gossip.system.addresses import is_ip_address
 from gossip.text.host_port import parse_port
 from lb.policy.plan import Registration
 from lb.state_files.directory import Directory, SwapError
@@ -115,8 +115,4 @@ def _is_entry(text: str) -> bool:
     if text != _entry(name, address):
         return False
     host, _, port = address.rpartition(":")
-    try:
-        ip_address(host.removeprefix("[").removesuffix("]"))
-    except ValueError:
-        return False
-    return bool(parse_port(port))
+    return is_ip_address(host.removeprefix("[").removesuffix("]")) and bool(parse_port(port))

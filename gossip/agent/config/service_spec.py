@@ -12,10 +12,10 @@ Every function raises ValueError with one line that shows a form that works. The
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import ip_address
 
 from gossip.drain.weights import SEPARATOR, WHOLE_SERVICE, Weight, encode_weights, instance_of, parse_weight
 from gossip.settings.lenient import QUOTES, WHITESPACE, bare, check_quotes, quoted
+from gossip.system.addresses import is_ip_address
 from gossip.text.host_port import MAX_PORT, host_port, parse_port, split_host_port
 
 SERVICE_NAME = re.compile(r"[A-Za-z0-9_.:-]+")
@@ -185,11 +185,9 @@ def _checked_ip(host: str, port: int) -> str:
             f"{host}:{port} is a port mapping: write only the port on which this host accepts connections, "
             f"{host} or {port}"
         )
-    try:
-        ip_address(host)
-    except ValueError:
+    if not is_ip_address(host):
         raise ValueError(
             f"{quoted(host)} is not an IP address, and load balancers do not resolve names: "
             f"write {port} for a port of this host, or IP:{port}; separate services with commas"
-        ) from None
+        )
     return host

@@ -20,7 +20,6 @@ from base64 import b64encode
 from functools import cache, partial
 from hashlib import sha256
 from http import HTTPStatus
-from ipaddress import ip_address
 from pathlib import Path
 from time import thread_time
 from typing import TYPE_CHECKING
@@ -46,6 +45,7 @@ from gossip.serving.http_message import (
 )
 from gossip.serving.http_server import HttpServer
 from gossip.serving.log.exceptions import BugReporter
+from gossip.system.addresses import is_ip_address
 from gossip.system.wall_clock import WallClock
 from gossip.text.host_port import split_host_port
 
@@ -327,13 +327,7 @@ class AccessControl:
         if parts is None:
             return False
         name = parts[0].lower().rstrip(".")
-        if name == "localhost" or name in self._names:
-            return True
-        try:
-            ip_address(name)
-        except ValueError:
-            return False
-        return True
+        return name == "localhost" or name in self._names or is_ip_address(name)
 
 
 def _is_cross_site(request: Request, host: str | None) -> bool:

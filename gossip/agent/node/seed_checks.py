@@ -8,12 +8,12 @@ member has.
 
 from collections.abc import Callable, Container, Iterable
 from enum import Enum, auto
-from ipaddress import ip_address
 from math import inf
 from typing import NamedTuple
 
 from gossip.serf.seeds import SeedKind, Seeds
 from gossip.serving.endpoint import parse_seed
+from gossip.system.addresses import is_ip_address
 from gossip.wire.address import Address
 
 CHECK_INTERVAL = 5.0
@@ -68,14 +68,6 @@ def next_wait(alive: int, random: Callable[[], float]) -> Wait:
     return Wait(MAX_ROUNDS_AHEAD * CHECK_INTERVAL, ends_in_check=False)
 
 
-def _is_name(seed: str) -> bool:
-    try:
-        ip_address(parse_seed(seed, 0).host)
-    except ValueError:
-        return True
-    return False
-
-
 def seeds_to_check(seeds: Seeds, *, is_alone: bool) -> list[str]:
     """Return the seeds for a periodic check.
 
@@ -83,7 +75,7 @@ def seeds_to_check(seeds: Seeds, *, is_alone: bool) -> list[str]:
     because the core's next attempt may be waiting for another seed.
     """
     lasting = seeds.of_kind(SeedKind.CONFIGURED, SeedKind.DEFAULT)
-    return [seed for seed in lasting if is_alone or _is_name(seed)]
+    return [seed for seed in lasting if is_alone or not is_ip_address(parse_seed(seed, 0).host)]
 
 
 class ContactHistory:
