@@ -64,12 +64,23 @@ class QueryRouter:
             LocalProtocolError: the query is too long, or too many queries are running.
         """
         responses: list[QueryAnswered] = []
+
+        def take(reply: QueryAcked | QueryAnswered) -> bool:
+            if isinstance(reply, QueryAnswered):
+                responses.append(reply)
+            return len(responses) >= most
+
+        await self.ask_until(request, take)
+        return responses
+
+    async def ask_until(
+        self, request: QueryRequest, take: Callable[[QueryAcked | QueryAnswered], bool]
+    ) -> None:
+        """Like `ask`, but wait until `take` returns True for an ack or a response, or the query finishes."""
         done = trio.Event()
 
         def listen(effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-            if isinstance(effect, QueryAnswered):
-                responses.append(effect)
-            if isinstance(effect, QueryFinished) or len(responses) >= most:
+            if isinstance(effect, QueryFinished) or take(effect):
                 done.set()
 
         token = self.ask(request, listen)
@@ -77,7 +88,6 @@ class QueryRouter:
             await done.wait()
         finally:
             self.forget(token)
-        return responses
 
     def observe(self, effects: Sequence[Effect], _now: float) -> None:
         """Process a batch of the node's effects."""

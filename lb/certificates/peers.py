@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from gossip.agent.agent import Agent
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
+from gossip.serf.effects import QueryAcked, QueryAnswered
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery
 from gossip.serving.listening import listening
@@ -81,28 +81,21 @@ class Questions:
 
     async def _query(self, payload: bytes, acked: set[str], responses: dict[str, set[bytes]]) -> None:
         """Send one question, and add the results to `acked` and `responses`."""
-        awaited, done = set(peer_balancers(self._agent)), trio.Event()
+        awaited = set(peer_balancers(self._agent))
         if not awaited:
             return
 
-        def listen(effect: QueryAcked | QueryAnswered | QueryFinished) -> None:
-            if isinstance(effect, QueryAcked):
-                acked.add(effect.origin)
-            elif isinstance(effect, QueryAnswered):
-                responses.setdefault(effect.origin, set()).update(_split(effect.payload))
-                awaited.discard(effect.origin)
-            if isinstance(effect, QueryFinished) or not awaited:
-                done.set()
+        def take(reply: QueryAcked | QueryAnswered) -> bool:
+            if isinstance(reply, QueryAcked):
+                acked.add(reply.origin)
+            else:
+                responses.setdefault(reply.origin, set()).update(_split(reply.payload))
+                awaited.discard(reply.origin)
+            return not awaited
 
         request = replace(peer_query(self._agent, QUESTION, payload, QUESTION_TIMEOUT), wants_acks=True)
-        try:
-            token = self._agent.queries.ask(request, listen)
-        except LocalProtocolError:  # too many queries are running; the next round asks again
-            return
-        try:
-            await done.wait()
-        finally:
-            self._agent.queries.forget(token)
+        with suppress(LocalProtocolError):  # too many queries are running; the next round asks again
+            await self._agent.queries.ask_until(request, take)
 
 
 async def announce_acme(agent: Agent) -> None:

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from gossip.agent.agent import Agent
 from gossip.errors import LocalProtocolError, RemoteProtocolError
-from gossip.serf.effects import Effect, MemberJoined, QueryAnswered, QueryFinished
+from gossip.serf.effects import Effect, MemberJoined, QueryAnswered
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import IncomingQuery, QueryRequest
 from gossip.serving.listening import listening
@@ -137,19 +137,13 @@ class DrainReplication:
             return {}
         request = peer_query(self._agent, name, payload, seconds)
         responses: dict[str, bytes] = {}
-        done = trio.Event()
 
-        def listen(effect: Effect) -> None:
-            if isinstance(effect, QueryAnswered):
-                responses[effect.origin] = effect.payload
-            if isinstance(effect, QueryFinished) or responses.keys() >= set(peers):
-                done.set()
+        def take(reply: Effect) -> bool:
+            if isinstance(reply, QueryAnswered):
+                responses[reply.origin] = reply.payload
+            return responses.keys() >= set(peers)
 
-        token = self._agent.queries.ask(request, listen)
-        try:
-            await done.wait()
-        finally:
-            self._agent.queries.forget(token)
+        await self._agent.queries.ask_until(request, take)
         return responses
 
     async def run(self) -> None:
