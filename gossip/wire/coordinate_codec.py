@@ -6,11 +6,13 @@ towards it.
 """
 
 from math import hypot
+from typing import Annotated
 
 from msgspec import Struct
 
 from gossip.errors import RemoteProtocolError
-from gossip.wire.msgpack_compat import Fields, kind_of, pack_struct, read_list, unpack_struct
+from gossip.wire.msgpack_compat import as_list, kind_of
+from gossip.wire.schema import Layout, Wire, WireType
 
 DIMENSIONS = 8
 """The number of dimensions of the Euclidean vector. Serf rejects any other number."""
@@ -24,7 +26,20 @@ constantly pulled towards the origin.
 """
 PING_VERSION = b"\x01"
 
-_FIELDS = (b"Vec", b"Error", b"Adjustment", b"Height")
+
+def _as_float(value: object, key: bytes) -> float:
+    if isinstance(value, float):
+        return value
+    if isinstance(value, int) and not isinstance(value, bool):
+        return float(value)  # cannot overflow: msgpack integers have at most 64 bits
+    raise RemoteProtocolError(f"{key.decode()} is {kind_of(value)}, expected a number")
+
+
+def _read_vector(value: object, key: bytes) -> tuple[float, ...]:
+    return tuple([part if type(part) is float else _as_float(part, key) for part in as_list(value, key)])
+
+
+_FLOAT = WireType(lambda value, key: 0.0 if value is None else _as_float(value, key))
 
 
 class Coordinate(Struct, frozen=True, gc=False):
@@ -35,10 +50,10 @@ class Coordinate(Struct, frozen=True, gc=False):
     from 0 (certain) to 1.5 (no measurements yet).
     """
 
-    vec: tuple[float, ...]
-    error: float
-    adjustment: float
-    height: float
+    vec: Annotated[tuple[float, ...], Wire("Vec", WireType(_read_vector))]
+    error: Annotated[float, Wire("Error", _FLOAT)]
+    adjustment: Annotated[float, Wire("Adjustment", _FLOAT)]
+    height: Annotated[float, Wire("Height", _FLOAT)]
 
     @property
     def is_possible(self) -> bool:
@@ -53,16 +68,12 @@ class Coordinate(Struct, frozen=True, gc=False):
         )
 
 
+_COORDINATE = Layout(Coordinate)
+
+
 def encode_coordinate(coordinate: Coordinate) -> bytes:
     """Encode `coordinate` as the payload of an ack. The result has 130 bytes."""
-    return PING_VERSION + pack_struct(
-        {
-            "Adjustment": coordinate.adjustment,
-            "Error": coordinate.error,
-            "Height": coordinate.height,
-            "Vec": coordinate.vec,
-        }
-    )
+    return PING_VERSION + _COORDINATE.pack(coordinate)
 
 
 def decode_coordinate(payload: bytes) -> Coordinate:
@@ -74,15 +85,7 @@ def decode_coordinate(payload: bytes) -> Coordinate:
     """
     if payload[:1] != PING_VERSION:
         raise RemoteProtocolError(f"ack payload of version {payload[:1].hex() or 'missing'}: expected 01")
-    fields = unpack_struct(payload[1:], _FIELDS)
-    coordinate = Coordinate(
-        tuple(
-            [part if type(part) is float else _as_float(part, "Vec") for part in read_list(fields, b"Vec")]
-        ),
-        _read_float(fields, b"Error"),
-        _read_float(fields, b"Adjustment"),
-        _read_float(fields, b"Height"),
-    )
+    coordinate = _COORDINATE.decode(payload)
     if not coordinate.is_possible:
         raise RemoteProtocolError(
             f"coordinate with {len(coordinate.vec)} dimensions, error {coordinate.error:.3g}, height "
@@ -90,16 +93,3 @@ def decode_coordinate(payload: bytes) -> Coordinate:
             f"and at most {MAX_EXTENT:g} s from the origin"
         )
     return coordinate
-
-
-def _read_float(fields: Fields, key: bytes) -> float:
-    value = fields.get(key)
-    return 0.0 if value is None else _as_float(value, key.decode())
-
-
-def _as_float(value: object, name: str) -> float:
-    if isinstance(value, float):
-        return value
-    if isinstance(value, int) and not isinstance(value, bool):
-        return float(value)  # cannot overflow: msgpack integers have at most 64 bits
-    raise RemoteProtocolError(f"{name} is {kind_of(value)}, expected a number")

@@ -14,7 +14,6 @@ from gossip.wire.messages import MessageType
 
 MAX_LABEL_BYTES = 255
 HAS_LABEL = MessageType.HAS_LABEL.byte
-HEADER_BYTES = 2
 
 
 class WrongLabelError(RemoteProtocolError):
@@ -30,11 +29,6 @@ def label_header(label: bytes) -> bytes:
     if len(label) > MAX_LABEL_BYTES:
         raise LocalProtocolError(f"label of {len(label)} bytes: expected at most {MAX_LABEL_BYTES}")
     return HAS_LABEL + bytes((len(label),)) + label if label else b""
-
-
-def label_overhead(label: bytes) -> int:
-    """Return how many bytes the header for `label` adds to a packet."""
-    return HEADER_BYTES + len(label) if label else 0
 
 
 def strip_label(datagram: bytes, label: bytes) -> bytes:

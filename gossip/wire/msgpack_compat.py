@@ -173,15 +173,6 @@ def as_bytes(value: object, key: bytes) -> bytes | None:
     return bytes(value)
 
 
-def read_list(fields: Fields, key: bytes) -> list[object]:
-    """Return the field `key` as a list, or an empty list if it is missing or nil.
-
-    Raises:
-        RemoteProtocolError: the value is not an array.
-    """
-    return as_list(fields.get(key), key)
-
-
 def as_list(value: object, key: bytes) -> list[object]:
     """Return `value` as a list, or an empty list for nil. `key` names the field in errors."""
     if value is None:

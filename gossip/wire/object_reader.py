@@ -25,7 +25,7 @@ class ObjectReader:
     the start of the next object.
     """
 
-    __slots__ = ("_buffer", "_max_bytes", "_max_items", "_max_lists", "_scanner", "_start")
+    __slots__ = ("_buffer", "_max_bytes", "_max_items", "_max_lists", "_scanner", "position")
 
     def __init__(self, *, max_bytes: int, max_items: int, max_lists: int) -> None:
         """Create a reader at the beginning of a stream.
@@ -39,15 +39,10 @@ class ObjectReader:
         # Only finds the end of each object, and never builds one.
         self._scanner = Unpacker(max_buffer_size=max_bytes + CHUNK_BYTES)
         self._buffer = bytearray()
-        self._start = 0  # the stream position of the first buffered byte
+        self.position = 0  # in the stream, of the first buffered byte: the next object starts there
         self._max_bytes = max_bytes
         self._max_items = max_items
         self._max_lists = max_lists
-
-    @property
-    def position(self) -> int:
-        """The position in the stream at which the next object starts."""
-        return self._start
 
     def receive_data(self, data: bytes) -> None:
         """Buffer up to `CHUNK_BYTES` of input. Read all complete objects before calling this again.
@@ -76,12 +71,12 @@ class ObjectReader:
             return None
         except MALFORMED as error:
             raise _malformed(error) from None
-        size = self._scanner.tell() - self._start
+        size = self._scanner.tell() - self.position
         if size > self._max_bytes:
             raise self._too_long()
         value = self._build(bytes(self._buffer[:size]))
         del self._buffer[:size]
-        self._start += size
+        self.position += size
         return (value,)
 
     def _check_incomplete_object(self) -> None:

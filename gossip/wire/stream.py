@@ -23,6 +23,7 @@ from collections.abc import Callable, Generator
 from typing import TypeVar
 
 from msgpack import OutOfData, Unpacker
+from msgspec import Struct
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.wire.anti_replay import ReplayWindow
@@ -31,11 +32,8 @@ from gossip.wire.compression import COMPRESSED, expand, pack_compressed
 from gossip.wire.keyring import OVERHEAD, UNPADDED, Keyring, nonce_of
 from gossip.wire.label import DOUBLE_LABEL, HAS_LABEL, WrongLabelError, label_header, wrong_label
 from gossip.wire.messages import (
-    Ack,
-    ErrorMessage,
     MessageType,
     NodeState,
-    Ping,
     PushPull,
     StreamMessage,
     UserMessage,
@@ -222,20 +220,15 @@ def seal_stream(
     return payload if reply else label_header(label) + payload
 
 
-class _Envelope:
+class _Envelope(Struct):
     """The label and encryption settings that the incoming message must match."""
 
-    __slots__ = ("encryption", "header", "is_key_mismatch", "label", "nonce", "replays")
-
-    def __init__(
-        self, encryption: Keyring | None, label: bytes, header: bytes, replays: ReplayWindow | None
-    ) -> None:
-        self.encryption = encryption
-        self.label = label
-        self.header = header
-        self.replays = replays
-        self.nonce = b""
-        self.is_key_mismatch = False
+    encryption: Keyring | None
+    label: bytes
+    header: bytes
+    replays: ReplayWindow | None
+    nonce: bytes = b""
+    is_key_mismatch: bool = False
 
 
 class _InputBuffer:
@@ -366,10 +359,7 @@ def _read_stream(
     if kind == COMPRESS:
         incoming = yield from _read_compressed(incoming)
         kind = yield from incoming.take(1)
-    reader = _READERS.get(kind)
-    if reader is None:
-        raise RemoteProtocolError(f"message type {kind.hex()}: not allowed in a stream")
-    return (yield from reader(_ObjectParser(incoming, MAX_OBJECT_BYTES, MAX_ELEMENTS), rows))
+    return (yield from _read_message(kind, _ObjectParser(incoming, MAX_OBJECT_BYTES, MAX_ELEMENTS), rows))
 
 
 def _read_label(incoming: _InputBuffer, label: bytes) -> Reading[None]:
@@ -412,21 +402,16 @@ def _read_compressed(incoming: _InputBuffer) -> Reading[_InputBuffer]:
     return _InputBuffer(expand(message, limit), ended=True)
 
 
-def _read_ping(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[Ping]:
-    return PING.read((yield from objects.next_struct(PING.order)))
-
-
-def _read_ack(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[Ack]:
-    return ACK.read((yield from objects.next_struct(ACK.order)))
-
-
-def _read_error(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[ErrorMessage]:
-    return ERROR.read((yield from objects.next_struct(ERROR.order)))
-
-
-def _read_user(objects: _ObjectParser, _rows: list[NodeState]) -> Reading[UserMessage]:
-    header = USER_HEADER.read((yield from objects.next_struct(USER_HEADER.order)))
-    return UserMessage((yield from objects.take(header.size)))
+def _read_message(kind: bytes, objects: _ObjectParser, rows: list[NodeState]) -> Reading[StreamMessage]:
+    if kind == PUSH_PULL_HEADER.head:
+        return (yield from _read_push_pull(objects, rows))
+    if kind == USER_HEADER.head:
+        header = USER_HEADER.read((yield from objects.next_struct(USER_HEADER.order)))
+        return UserMessage((yield from objects.take(header.size)))
+    for layout in (PING, ACK, ERROR):
+        if kind == layout.head:
+            return layout.read((yield from objects.next_struct(layout.order)))
+    raise RemoteProtocolError(f"message type {kind.hex()}: not allowed in a stream")
 
 
 def _read_push_pull(objects: _ObjectParser, rows: list[NodeState]) -> Reading[PushPull]:
@@ -437,12 +422,3 @@ def _read_push_pull(objects: _ObjectParser, rows: list[NodeState]) -> Reading[Pu
             rows.append(row)
     user_state = yield from objects.take(header.user_bytes)
     return PushPull(join=header.join, nodes=tuple(rows), user_state=user_state)
-
-
-_READERS: dict[bytes, Callable[[_ObjectParser, list[NodeState]], Reading[StreamMessage]]] = {
-    PING.head: _read_ping,
-    ACK.head: _read_ack,
-    PUSH_PULL_HEADER.head: _read_push_pull,
-    USER_HEADER.head: _read_user,
-    ERROR.head: _read_error,
-}

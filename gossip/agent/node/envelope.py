@@ -13,7 +13,7 @@ from msgspec import Struct
 from gossip.errors import RemoteProtocolError
 from gossip.wire.anti_replay import ReplayError, ReplayWindow
 from gossip.wire.keyring import NONCE_BYTES, Keyring, fingerprint
-from gossip.wire.label import WrongLabelError, label_overhead
+from gossip.wire.label import WrongLabelError, label_header
 from gossip.wire.packet import seal, unseal
 from gossip.wire.stream import StreamReader, seal_stream
 
@@ -60,7 +60,7 @@ class Envelope:
     @property
     def overhead(self) -> int:
         """The number of bytes that the label and encryption add to each packet."""
-        return label_overhead(self._label) + (self.keyring.overhead if self.keyring is not None else 0)
+        return len(label_header(self._label)) + (self.keyring.overhead if self.keyring is not None else 0)
 
     @property
     def key_names(self) -> tuple[str, str] | None:

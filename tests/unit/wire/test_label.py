@@ -1,13 +1,11 @@
 """Tests of the label header in packets and streams."""
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.wire.codec import decode, encode
 from gossip.wire.keyring import Keyring
-from gossip.wire.label import MAX_LABEL_BYTES, WrongLabelError, label_header, label_overhead, strip_label
+from gossip.wire.label import MAX_LABEL_BYTES, WrongLabelError, label_header, strip_label
 from gossip.wire.messages import Ping
 from gossip.wire.packet import seal, unseal
 from gossip.wire.stream import StreamReader, seal_stream
@@ -134,8 +132,3 @@ def test_skipping_the_inbound_check_requires_no_header_but_still_authenticates_t
     if keys is not None:
         with pytest.raises(RemoteProtocolError, match="the peer uses a different key"):
             unseal(stripped, encryption=keys, label=b"red", header=b"")
-
-
-@given(st.binary(max_size=MAX_LABEL_BYTES))
-def test_the_overhead_of_a_label_is_the_length_of_its_header(label):
-    assert label_overhead(label) == len(label_header(label))

@@ -9,9 +9,9 @@ from gossip.wire.messages import Alive, Nack
 from gossip.wire.msgpack_compat import (
     MAX_ELEMENTS,
     as_bytes,
+    as_list,
     pack_struct,
     read_bytes,
-    read_list,
     read_text,
     read_uint,
     unpack_struct,
@@ -83,7 +83,7 @@ def test_absent_and_nil_fields_have_the_zero_value():
         assert read_text(fields, b"X") == ""
         assert read_bytes(fields, b"X") == b""
         assert BYTES_OR_NIL.read(fields.get(b"X"), b"X") is None
-        assert read_list(fields, b"X") == []
+        assert as_list(fields.get(b"X"), b"X") == []
 
 
 @pytest.mark.parametrize("value", [-(2**63), 2**63 - 1])
@@ -106,7 +106,7 @@ def test_a_timeout_above_63_bits_is_rejected():
         (read_bytes, [256], "only numbers"),
         (read_bytes, [-1], "only numbers"),
         (read_bytes, [True], "only numbers"),
-        (read_list, b"x", "an array"),
+        (lambda fields, key: as_list(fields[key], key), b"x", "an array"),
     ],
 )
 def test_a_value_of_the_wrong_type_is_rejected(read, value, wanted):
