@@ -93,11 +93,6 @@ class Recorder:
         self._inputs = bytearray()
         self._count = 0
 
-    @property
-    def node(self) -> str:
-        """The name of the node."""
-        return self._node.name
-
     def write(self, row: bytes) -> None:
         """Record a call that is about to be made. If the current window is full, start a new one first."""
         if self._count >= self._max_inputs or len(self._inputs) >= self._max_bytes:

@@ -14,6 +14,7 @@ thousand idle connections nor a flood of half-sent messages can lock out other p
 from collections.abc import Iterator
 from contextlib import contextmanager
 from ipaddress import ip_address
+from itertools import chain
 from math import inf
 
 import trio
@@ -32,7 +33,7 @@ class ConnectionSlot:
     While the connection is idle, it may be evicted to make room for another.
     """
 
-    __slots__ = ("held", "is_evicted", "is_open", "scope", "since", "source", "standing")
+    __slots__ = ("held", "is_open", "scope", "since", "source", "standing")
 
     def __init__(self, source: str, now: float) -> None:
         self.source = source
@@ -41,7 +42,6 @@ class ConnectionSlot:
         self.standing = 0  # eviction priority: connections with the lowest value are closed first
         self.held = 0  # bytes buffered for this connection
         self.is_open = True
-        self.is_evicted = False
 
 
 class ConnectionLimits:
@@ -113,7 +113,8 @@ class ConnectionLimits:
         if source_total > self._most_bytes_per_source:
             raise RemoteProtocolError(f"{source_total} bytes in unfinished connections of one peer")
         while self.held > self._most_bytes:
-            largest = max(self._all(), key=lambda each: each.held, default=slot)
+            slots = chain.from_iterable(self._by_source.values())
+            largest = max(slots, key=lambda each: each.held, default=slot)
             if largest is slot or not largest.held:
                 raise RemoteProtocolError(f"{self.held} bytes in unfinished connections")
             self._close(largest)
@@ -130,10 +131,6 @@ class ConnectionLimits:
         finally:
             self.give_back(slot)
 
-    def _all(self) -> Iterator[ConnectionSlot]:
-        for slots in self._by_source.values():
-            yield from slots
-
     def _eviction_key(self, source: str) -> tuple[int, float]:
         """Return a sort key for choosing which source to evict from: most connections, then longest idle."""
         slots = self._by_source[source]
@@ -149,6 +146,5 @@ class ConnectionLimits:
 
     def _close(self, slot: ConnectionSlot) -> None:
         self.evicted += 1
-        slot.is_evicted = True
         self.give_back(slot)
         slot.scope.cancel()

@@ -336,8 +336,6 @@ def _truncate(fd: int, surplus: int) -> str:
 
 def _is_at(fd: int, path: Path) -> bool:
     try:
-        found = path.lstat()
+        return os.path.samestat(path.lstat(), os.fstat(fd))
     except OSError:
         return False
-    ours = os.fstat(fd)
-    return (found.st_dev, found.st_ino) == (ours.st_dev, ours.st_ino)

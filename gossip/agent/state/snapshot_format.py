@@ -50,7 +50,6 @@ class SnapshotContent(Struct, frozen=True, kw_only=True):
     clocks: Clocks = (0, 0, 0)
     alive: tuple[KnownPeer, ...] = ()
     failed: tuple[KnownPeer, ...] = ()
-    has_left: bool = False  # the previous run ended with a leave, and `rejoin` is off
     length: int = 0  # bytes up to the end of the last complete line
     skipped: int = 0  # complete lines that are not records
 
@@ -90,7 +89,6 @@ def read_snapshot(text: bytes, *, rejoin: bool) -> SnapshotContent:
         clocks=(reader.clocks[CLOCK], reader.clocks[EVENT_CLOCK], reader.clocks[QUERY_CLOCK]),
         alive=tuple(KnownPeer(name, where) for name, where in reader.alive.items()),
         failed=tuple(KnownPeer(name, where) for name, where in reader.failed.items()),
-        has_left=reader.has_left,
         length=len(text) - len(rest),
         skipped=reader.skipped,
     )
@@ -139,7 +137,6 @@ class _Reader:
         self.alive: dict[str, Address] = {}
         self.failed: dict[str, Address] = {}
         self.clocks = dict.fromkeys(_CLOCKS, 0)
-        self.has_left = False
         self.records = self.comments = self.skipped = 0
         self.invalid_first_line = b""  # the first line, if it is not a record
 
@@ -177,7 +174,6 @@ class _Reader:
     def _leave(self) -> None:
         if self._rejoin:
             return
-        self.has_left = True
         self.alive.clear()
         self.failed.clear()
         self.clocks = dict.fromkeys(_CLOCKS, 0)

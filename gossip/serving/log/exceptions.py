@@ -16,15 +16,13 @@ log = logging.getLogger("gossip.agent")
 class BugReporter:
     """Counts unexpected exceptions, and logs each kind at most once a minute."""
 
-    __slots__ = ("_log_limiter", "count")
+    __slots__ = ("_log_limiter",)
 
     def __init__(self) -> None:
-        self.count = 0
         self._log_limiter = LogRateLimiter()
 
     def report(self, place: str, error: BaseException, consequence: str) -> None:
         """Log `error`, caught in `place`; `consequence` says which part ended because of it."""
-        self.count += 1
         bug = unwrap_group(error)
         held = self._log_limiter.admit(f"{place} {type(bug).__name__}", trio.current_time())
         if held is not None:

@@ -56,7 +56,6 @@ class History:
         self._folder = folder
         self._log = folder / LOG_NAME
         self._last: HistoryEntry | None = None
-        self._length = 0
         self._has_warned = False
 
     def record(self, content: bytes, reason: str, *, again: bool) -> None:
@@ -67,7 +66,6 @@ class History:
         """
         if self._last is None:
             entries = self.entries()
-            self._length = len(entries)
             self._last = entries[-1] if entries else None
         digest = content_digest(content)
         if self._last is not None and self._last.digest == digest and not again:
@@ -116,15 +114,13 @@ class History:
         # The leading line break ends a line that a crash left incomplete.
         with os.fdopen(os.open(self._log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "wb") as file:
             file.write(b"\n" + _line(entry))
-        self._length += 1
 
     def _prune(self) -> None:
         """Trim the log and delete stored configurations that exceed the limits."""
         entries = self.entries()
-        if self._length > 2 * MAX_ENTRIES:
+        if len(entries) > 2 * MAX_ENTRIES:
             entries = entries[-MAX_ENTRIES:]
             replace_file(self._log, b"".join(_line(entry) for entry in entries), prefix="new.")
-            self._length = len(entries)
         kept = self._digests_to_keep(entries)
         for path in self._folder.iterdir():
             if _DELETABLE.fullmatch(path.name) and path.name not in kept:

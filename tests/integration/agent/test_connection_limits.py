@@ -20,7 +20,7 @@ def test_longest_idle_connection_is_evicted():
     first, second, third = (all_places.take("a", float(number)) for number in range(3))
     first.since = 9.0
     fourth = all_places.take("a", 10.0)
-    assert [place.is_evicted for place in (first, second, third, fourth)] == [False, True, False, False]
+    assert [place.is_open for place in (first, second, third, fourth)] == [True, False, True, True]
     assert (len(all_places), all_places.evicted) == (3, 1)
 
 
@@ -29,7 +29,7 @@ def test_priority_outranks_idle_time():
     first, second, _third = (all_places.take("a", float(number)) for number in range(3))
     first.standing = 1
     all_places.take("a", 10.0)
-    assert (first.is_evicted, second.is_evicted) == (False, True)
+    assert (first.is_open, second.is_open) == (True, False)
 
 
 def test_busy_connection_is_kept_and_the_new_one_is_rejected():
@@ -43,7 +43,7 @@ def test_tie_is_broken_by_the_longest_idle_source():
     all_places = make_limits(most=2)
     older, newer = all_places.take("b", 0.0), all_places.take("a", 1.0)
     assert all_places.take("c", 2.0)
-    assert (older.is_evicted, newer.is_evicted) == (True, False)
+    assert (older.is_open, newer.is_open) == (False, True)
 
 
 def test_slot_and_its_bytes_are_released_exactly_once():
@@ -72,7 +72,7 @@ def test_largest_connection_is_evicted_at_the_byte_limit():
     hog, modest = all_places.take("a", 0.0), all_places.take("b", 0.0)
     all_places.hold(hog, 80)
     all_places.hold(modest, 21)
-    assert (hog.is_evicted, all_places.held) == (True, 21)
+    assert (hog.is_open, all_places.held) == (False, 21)
 
 
 def test_largest_connection_cannot_grow_at_the_byte_limit():

@@ -68,7 +68,7 @@ def test_serfs_lines_are_read():
         KnownPeer("six", Address("fd00::6", 7000)),
     )
     assert snapshot.clocks == (9, 1, 4)
-    assert (snapshot.failed, snapshot.has_left, snapshot.skipped) == ((), False, 0)
+    assert (snapshot.failed, snapshot.skipped) == ((), 0)
     assert snapshot.length == len(SERFS)
     assert snapshot.saved == SavedState(
         member_time=9, event_time=1, query_time=4, peers=snapshot.alive, failed=snapshot.failed
@@ -81,14 +81,13 @@ def test_an_empty_file_is_a_first_start():
 
 def test_leave_discards_earlier_records():
     snapshot = read(SERFS + b"leave\nclock: 11\n")
-    assert snapshot == SnapshotContent(clocks=(11, 0, 0), has_left=True, length=len(SERFS) + 16)
+    assert snapshot == SnapshotContent(clocks=(11, 0, 0), length=len(SERFS) + 16)
 
 
 def test_leave_is_ignored_with_rejoin():
     snapshot = read(SERFS + b"leave\nclock: 11\n", rejoin=True)
     assert snapshot.clocks == (11, 1, 4)
     assert len(snapshot.alive) == 2
-    assert not snapshot.has_left
 
 
 @pytest.mark.parametrize(
