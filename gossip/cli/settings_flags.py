@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from gossip.cli.go_flags import SerfCommand
-from gossip.settings.unsupported import absent_flag
+from gossip.settings.unsupported import ABSENT_FLAGS
 
 if TYPE_CHECKING:
     from msgspec import Struct
@@ -81,7 +81,7 @@ class SettingsCommand(SerfCommand):
 
     def advice(self, flag: str) -> str:
         """Return what to use instead of a Serf flag that is deliberately unsupported."""
-        return absent_flag(flag)
+        return ABSENT_FLAGS.get(flag, "")
 
 
 def setting_flags(

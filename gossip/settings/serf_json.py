@@ -14,7 +14,7 @@ from gossip.errors import ConfigError
 from gossip.settings.json_text import parse_json
 from gossip.settings.setting import Declared, settings_of
 from gossip.settings.source import Source
-from gossip.settings.unsupported import absent_key
+from gossip.settings.unsupported import ABSENT_KEYS
 
 _IGNORED_KEYS = ("syslog_facility",)
 """Keys that only modify an unsupported key, and therefore have no effect."""
@@ -32,7 +32,7 @@ def serf_source(kind: type[Struct], path: Path, text: str) -> Source:
     for key, value in _flatten(path, _parse(path, text), by_key):
         known = key.lower()
         if known not in by_key:
-            if known in _IGNORED_KEYS or (absent_key(known) and not value):
+            if known in _IGNORED_KEYS or (known in ABSENT_KEYS and not value):
                 continue
             raise ConfigError(f"{path}: {_key_error(key)}")
         item = by_key[known]
@@ -74,7 +74,7 @@ def _translate(item: Declared, value: object) -> object:
 
 
 def _key_error(key: str) -> str:
-    if advice := absent_key(key.lower()):
+    if advice := ABSENT_KEYS.get(key.lower()):
         return f"{key} is left out on purpose: {advice}"
     return f"unknown key {key!r}: Serf has no such key (put settings that Serf lacks into a TOML file)"
 

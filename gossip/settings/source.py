@@ -17,7 +17,7 @@ from gossip.settings.conversion import convert, is_unset
 from gossip.settings.lenient import bare, has_comment
 from gossip.settings.locations import FILE_VARIABLES
 from gossip.settings.setting import Declared, Words, settings_of
-from gossip.settings.unsupported import absent_key
+from gossip.settings.unsupported import ABSENT_KEYS
 from gossip.system.safe_read import parse_toml
 
 _SERVICE_LINK = re.compile(r"_SERVICE_(HOST|PORT(_\w+)?)$|_PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?$")
@@ -250,7 +250,7 @@ def _coerce(item: Declared, value: object) -> object:
 
 def unknown_key(key: str, known: Iterable[str], inside: str = "") -> str:
     """Return the error for an unknown key; `inside` is its location."""
-    if advice := absent_key(key):
+    if advice := ABSENT_KEYS.get(key):
         return f"{key} is left out on purpose: {advice}"
     return f"unknown key {key!r}{inside}{_suggestion(key, known)}"
 

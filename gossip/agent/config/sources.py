@@ -10,11 +10,10 @@ JSON if its name ends in ``.json`` or its content begins with a brace.
 """
 
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
-from msgspec import Struct
 
 from gossip.agent.config.cross_checks import ENVIRONMENT_PREFIX, OTHER_PREFIXES, check_config
 from gossip.agent.config.image_defaults import IS_IN_IMAGE, SECRET_KEY_FILE, image_defaults, image_environment
@@ -148,7 +147,7 @@ def agent_sources(
     variables = image_environment(environ) if IS_IN_IMAGE else environ
     return [
         *(embedded or ()),
-        *read_config_files(AgentConfig, [Path(file) for file in config_files]),
+        *(_read(file) for path in config_files for file in _files(Path(path))),
         environment_source(AgentConfig, variables, ENVIRONMENT_PREFIX, OTHER_PREFIXES),
         flag_source(AgentConfig, overrides),
     ]
@@ -226,25 +225,17 @@ def _with_key_from_file(config: AgentConfig) -> AgentConfig:
     return msgspec.structs.replace(config, encrypt_key=text, encrypt_file=_LoadedPath(config.encrypt_file))
 
 
-def read_config_files(kind: type[Struct], paths: Iterable[Path]) -> list[Source]:
-    """Return one source for each file at `paths`, in order; a directory stands for its files.
-
-    Raises:
-        ConfigError: a file cannot be read, or has unknown keys.
-    """
-    return [_read(kind, file) for path in paths for file in _files(path)]
-
-
-def _read(kind: type[Struct], path: Path) -> Source:
+def _read(path: Path) -> Source:
     text = read_text(path, "configuration")
     if path.suffix == JSON or text.lstrip().startswith("{"):
         from gossip.settings.serf_json import serf_source  # most agents have no Serf files
 
-        return serf_source(kind, path, text)
-    return toml_source(kind, path, text)
+        return serf_source(AgentConfig, path, text)
+    return toml_source(AgentConfig, path, text)
 
 
 def _files(path: Path) -> Iterator[Path]:
+    """Yield `path`, or, if it is a directory, its configuration files in order."""
     try:
         if not path.is_dir():
             yield path

@@ -7,7 +7,7 @@ from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.sources import MAX_FILES, load_config
 from gossip.errors import ConfigError
 from gossip.settings.setting import settings_of
-from gossip.settings.unsupported import absent_flag, absent_key
+from gossip.settings.unsupported import ABSENT_FLAGS, ABSENT_KEYS
 from tests.unit.settings.serf_json_harness import SERF_FLAGS, error_of, load, write
 
 SERF_KEYS = [
@@ -118,7 +118,7 @@ def test_every_serf_key_is_supported_or_has_an_alternative(tmp_path, key):
     assert load(tmp_path, {key: ""})
     if key != "syslog_facility":  # it means nothing while syslog is off
         text = error_of(tmp_path, {key: "x"})
-        assert text == f"{tmp_path}/0.json: {key} is left out on purpose: {absent_key(key)}"
+        assert text == f"{tmp_path}/0.json: {key} is left out on purpose: {ABSENT_KEYS.get(key)}"
 
 
 @pytest.mark.parametrize("flag", SERF_FLAGS)
@@ -132,7 +132,7 @@ def test_every_serf_agent_flag_is_supported_or_has_an_alternative(flag):
         for param in agent.get_params(click.Context(agent, help_option_names=["-h", "--help"]))
         for opt in param.opts
     }
-    assert (f"--{flag}" in ours) != bool(absent_flag(f"--{flag}"))
+    assert (f"--{flag}" in ours) != bool(ABSENT_FLAGS.get(f"--{flag}"))
 
 
 def test_keys_of_serf_0_10_are_accepted(tmp_path):
@@ -237,7 +237,10 @@ def test_number_of_files_in_a_directory_is_limited(tmp_path):
             {"record": True},
             "unknown key 'record': Serf has no such key (put settings that Serf lacks into a TOML file)",
         ),
-        ({"Enable_Syslog": True}, f"Enable_Syslog is left out on purpose: {absent_key('enable_syslog')}"),
+        (
+            {"Enable_Syslog": True},
+            f"Enable_Syslog is left out on purpose: {ABSENT_KEYS.get('enable_syslog')}",
+        ),
         ({"node_name": 3}, "node_name: expected a string, got 3"),
         ({"Bind": ["x"]}, "Bind: expected a string, got ['x']"),
         ({"retry_max_attempts": "3"}, "retry_max_attempts: expected a whole number, got '3'"),
