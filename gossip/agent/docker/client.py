@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import NamedTuple, Self, TypeVar
+from typing import NamedTuple, TypeVar
 from urllib.parse import quote
 
 import h11
@@ -196,18 +196,15 @@ class _Response(trio.abc.AsyncResource):
         await self._stream.aclose()
 
 
-class EngineEvents:
+class EngineEvents(trio.abc.AsyncResource):
     """The engine's events, one JSON object per line."""
 
     def __init__(self, response: _Response) -> None:
         self._response = response
         self._partial_line = b""
 
-    async def __aenter__(self) -> Self:
-        """Return the stream, which is closed at the end of the block."""
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
+    async def aclose(self) -> None:
+        """Close the connection."""
         """Close the stream."""
         await self._response.aclose()
 

@@ -100,10 +100,9 @@ class Symptoms:
 
     def tcp_only_probe(self, member: SerfMember, now: float) -> None:
         """Record that `member` has acked a probe over TCP, but not over UDP."""
-        known = self.tcp_only.pop(member.name, None)
+        known = self.tcp_only.get(member.name)
         earlier = known.count if known and known.rtts == member.rtts and now - known.at <= RECENT else 0
-        self.tcp_only[member.name] = TcpOnlyProbes(earlier + 1, now, member.rtts)
-        _drop_oldest(self.tcp_only)
+        _put_last(self.tcp_only, member.name, TcpOnlyProbes(earlier + 1, now, member.rtts))
 
     def complaint(self, peer: str, reason: str, now: float) -> None:
         """Record a protocol error by `peer` (host:port)."""
@@ -116,15 +115,11 @@ class Symptoms:
     def stream(self, peer: str, now: float) -> None:
         """Record that `peer` (host:port) opened a stream to this agent."""
         host = peer.rpartition(":")[0]
-        self.streams.pop(host, None)
-        self.streams[host] = now
-        _drop_oldest(self.streams)
+        _put_last(self.streams, host, now)
 
     def connection_accepted(self, name: str, now: float) -> None:
         """Record that the host of the member `name` accepted the connection for a TCP ping."""
-        self.accepted.pop(name, None)
-        self.accepted[name] = now
-        _drop_oldest(self.accepted)
+        _put_last(self.accepted, name, now)
 
     def woke(self, late: float, now: float) -> None:
         """Record that the event loop woke up `late` seconds after its deadline, if that is significant."""
@@ -135,14 +130,11 @@ class Symptoms:
         """Record the symptoms found in a batch of the node's effects."""
         for effect in effects:
             if isinstance(effect, NameConflict):
-                known = self.conflicts.pop(effect.name, None)
+                known = self.conflicts.get(effect.name)
                 count = known.count + 1 if known else 1
-                self.conflicts[effect.name] = Conflict(effect.mine, effect.theirs, count, now)
-                _drop_oldest(self.conflicts)
+                _put_last(self.conflicts, effect.name, Conflict(effect.mine, effect.theirs, count, now))
             elif isinstance(effect, PingFromElsewhere):
-                self.elsewhere.pop(effect.node, None)
-                self.elsewhere[effect.node] = effect.source, now
-                _drop_oldest(self.elsewhere)
+                _put_last(self.elsewhere, effect.node, (effect.source, now))
             elif isinstance(effect, MessageRejected) and ":" in effect.source:
                 self.complaint(effect.source, effect.reason, now)
 
@@ -159,9 +151,14 @@ class Symptoms:
 
 def _count_error(errors: dict[str, PeerErrors], peer: str, reason: str, now: float) -> None:
     host = peer.rpartition(":")[0]
-    known = errors.pop(host, None)
-    errors[host] = PeerErrors(reason, known.count + 1 if known else 1, now)
-    _drop_oldest(errors)
+    known = errors.get(host)
+    _put_last(errors, host, PeerErrors(reason, known.count + 1 if known else 1, now))
+
+
+def _put_last(kept: dict[str, T], key: str, value: T) -> None:
+    kept.pop(key, None)
+    kept[key] = value
+    _drop_oldest(kept)
 
 
 def _drop_oldest(kept: dict[str, T]) -> None:

@@ -214,16 +214,11 @@ def dial_error(error: Exception, to: Address) -> str:
 
 def _bind_pair(host: str, port: int) -> tuple[socket.socket, socket.socket]:
     """Return a UDP socket and a TCP listener on one port."""
-    if port == 0:
-        listener = _bind(socket.SOCK_STREAM, host, 0)
-        first, chosen = listener, listener.getsockname()[1]
-    else:
-        udp = _bind(socket.SOCK_DGRAM, host, port)
-        first, chosen = udp, port
+    first = _bind(socket.SOCK_STREAM if port == 0 else socket.SOCK_DGRAM, host, port)
     try:
         if port == 0:
-            return _bind(socket.SOCK_DGRAM, host, chosen), listener
-        return udp, _bind(socket.SOCK_STREAM, host, chosen)
+            return _bind(socket.SOCK_DGRAM, host, first.getsockname()[1]), first
+        return first, _bind(socket.SOCK_STREAM, host, port)
     except StartError:
         first.close()
         raise
