@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from gossip.ipc.case_bodies import EvidenceBody, Explanation, HistoryEntryBody, ProbeBody
-from gossip.text.phrases import duration_text
+from gossip.text.phrases import counted, duration_text
 
 PRECISE_FOR = 120
 """Seconds during which an age has tenths, because the steps of a suspicion follow each other closely."""
@@ -111,9 +111,7 @@ def _suspicion_timeouts(case: Explanation, kind: str, evidence: EvidenceBody) ->
         return
     text = f"suspicion timeout: {seconds(evidence.timeout)}"
     if evidence.confirmations:
-        count = evidence.confirmations
-        noun = "confirmation" if count == 1 else "confirmations"
-        text += f", {seconds(evidence.minimum)} after {count} {noun}"
+        text += f", {seconds(evidence.minimum)} after {counted(evidence.confirmations, 'confirmation')}"
     health = "healthy" if not evidence.health else "degraded, so it used longer probe timeouts"
     yield f"{text}; local health of {case.observer}: {evidence.health} ({health})"
 

@@ -43,27 +43,6 @@ def _print_config(flags: Mapping[str, object], config_files: tuple[Path, ...]) -
     return 0
 
 
-def _run(
-    flags: Mapping[str, object],
-    config_files: tuple[Path, ...],
-    port_timeout: float | None,
-    *,
-    needs_address: bool,
-    needs_accept: bool,
-) -> int:
-    from gossip.agent.process_tuning import import_trio, postpone_collections
-
-    postpone_collections()
-    import_trio()
-    from gossip.agent.service import main
-
-    if port_timeout is None:
-        return main(flags, config_files)
-    from gossip.agent.supervised.start import JoinConditions, run_supervised
-
-    return run_supervised(flags, config_files, JoinConditions(port_timeout, needs_address, needs_accept))
-
-
 @documented(
     "# Join a cluster and advertise the service shop on port 8001",
     "gossip agent --retry-join 10.0.0.1 --service shop=8001",
@@ -100,6 +79,15 @@ def agent(
     if print_config:
         return _print_config(flags, config_files)
     require_linux()
-    return _run(
-        flags, config_files, wait_for_port, needs_address=wait_for_address, needs_accept=wait_for_accept
-    )
+    from gossip.agent.process_tuning import import_trio, postpone_collections
+
+    postpone_collections()
+    import_trio()
+    from gossip.agent.service import main
+
+    if wait_for_port is None:
+        return main(flags, config_files)
+    from gossip.agent.supervised.start import JoinConditions, run_supervised
+
+    conditions = JoinConditions(wait_for_port, wait_for_address, wait_for_accept)
+    return run_supervised(flags, config_files, conditions)

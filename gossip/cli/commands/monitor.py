@@ -1,5 +1,7 @@
 """``gossip monitor``: follow an agent's log lines and events (docs/protocol 6.4, 8.4)."""
 
+from contextlib import suppress
+
 import click
 
 from gossip.cli.go_flags import SerfCommand
@@ -8,7 +10,6 @@ from gossip.cli.help import documented
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError, GossipError
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
-from gossip.ipc.client import Client
 from gossip.text.escape import one_line, printable
 
 
@@ -33,7 +34,9 @@ def monitor(log_level: str, rpc_addr: str, rpc_auth: str) -> None:
             for pushed in client.records():
                 _show(pushed.record)
         except KeyboardInterrupt:
-            _stop(client, subscriptions)
+            with suppress(GossipError):  # the connection is about to close
+                for subscription in reversed(subscriptions):
+                    client.stop(subscription)
             return
         except GossipError as error:
             raise CommandFailedError(f"Error monitoring: {one_line(str(error))}") from None
@@ -48,12 +51,3 @@ def _show(record: Record) -> None:
     click.echo("Event Info:")
     for key, value in sorted(record.fields.items()):
         click.echo(f"\t{printable(key)}: {go_syntax(value)}")
-
-
-def _stop(client: Client, subscriptions: list[int]) -> None:
-    """Cancel the subscriptions, newest first. Errors are ignored because the connection is about to close."""
-    try:
-        for subscription in reversed(subscriptions):
-            client.stop(subscription)
-    except GossipError:
-        return

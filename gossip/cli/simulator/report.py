@@ -74,17 +74,9 @@ def _suspected(effect: MemberSuspected) -> str:
     return f"suspects {effect.member.name}, as reported by {effect.reporter or 'a push/pull'}"
 
 
-def _event(effect: UserEventReceived) -> str:
-    return f"receives event {effect.event.name!r} of time {effect.event.ltime}"
-
-
 def _merged(effect: PushPullReceived) -> str:
     side = "outgoing" if effect.initiated else "incoming"
     return f"{side} push/pull: merges {len(effect.nodes)} members, {len(effect.left)} left"
-
-
-def _conflict(effect: NameConflict) -> str:
-    return f"knows {effect.name} at {effect.mine}, not at {effect.theirs}"
 
 
 _FORMATTERS: dict[type[Effect], Callable[..., str]] = {
@@ -97,7 +89,7 @@ _FORMATTERS: dict[type[Effect], Callable[..., str]] = {
     MemberLeft: lambda effect: f"sees {effect.member.name} left",
     MemberFailed: lambda effect: f"sees {effect.member.name} failed",
     MemberReaped: lambda effect: f"forgets {effect.member.name}",
-    UserEventReceived: _event,
+    UserEventReceived: lambda effect: f"receives event {effect.event.name!r} of time {effect.event.ltime}",
     QueryReceived: lambda effect: f"receives query {effect.query.name!r} from {effect.query.source_node}",
     QueryAcked: lambda effect: f"receives an ack from {effect.origin} for query {effect.token}",
     QueryAnswered: lambda effect: f"receives a response from {effect.origin} to query {effect.token}",
@@ -114,7 +106,7 @@ _FORMATTERS: dict[type[Effect], Callable[..., str]] = {
     OpenStreamPing: lambda effect: f"pings {effect.node} over TCP",
     BroadcastFinished: lambda effect: f"has finished sending broadcast {effect.token}",
     MessageRejected: lambda effect: f"rejects a message from {effect.source}: {effect.reason}",
-    NameConflict: _conflict,
+    NameConflict: lambda effect: f"knows {effect.name} at {effect.mine}, not at {effect.theirs}",
     PingFromElsewhere: lambda effect: f"is pinged by {effect.node} from {effect.source}",
     PathsChecked: lambda effect: f"has checked the paths to {effect.node}",
 }

@@ -1,5 +1,6 @@
 """Renders the cluster as terminal lines, without I/O. Text from the network is escaped and cut to fit."""
 
+import re
 from collections import Counter
 from collections.abc import Callable
 from itertools import accumulate
@@ -86,19 +87,10 @@ SORTS: dict[str, Callable[[MemberOverview], tuple[object, ...]]] = {
 def natural(name: str) -> tuple[tuple[int, str], ...]:
     """Return a key that sorts web-2 before web-10."""
     parts: list[tuple[int, str]] = []
-    digits = text = ""
-    for char in f"{name}\0":
-        if char.isascii() and char.isdigit():
-            if text:
-                parts.append((0, text))
-                text = ""
-            digits += char
-        else:
-            if digits:
-                parts.append((len(digits.lstrip("0")) + 1, digits.lstrip("0")))
-                digits = ""
-            text += char
-    return (*parts, (0, text))
+    for digits, text in re.findall("([0-9]+)|([^0-9]+)", f"{name}\0"):
+        number = digits.lstrip("0")
+        parts.append((len(number) + 1, number) if digits else (0, text))
+    return tuple(parts)
 
 
 def matching_members(cluster: Overview, view: ViewOptions) -> list[MemberOverview]:

@@ -1,6 +1,6 @@
 """Redraws the cluster until the user quits, and handles the keys that sort, filter and scroll.
 
-`Keyboard` draws on the terminal and reads single keys from it. The terminal's state is always restored.
+The view draws on the terminal and reads single keys from it. The terminal's state is always restored.
 """
 
 import os
@@ -56,41 +56,32 @@ def is_usable() -> bool:
     return sys.stdin.isatty() and sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb"
 
 
-class Keyboard:
-    """The screen and the keys of this process's terminal."""
+def _draw(lines: Sequence[str]) -> None:
+    """Draw `lines` from the top. Old lines are overwritten, because clearing would flicker."""
+    body = f"{CLEAR_LINE}\r\n".join(lines)
+    sys.stdout.write(f"{HOME}{body}{CLEAR_LINE}{CLEAR_BELOW}")
+    sys.stdout.flush()
 
-    @staticmethod
-    def size() -> tuple[int, int]:
-        """Return columns and lines."""
-        return shutil.get_terminal_size()
 
-    @staticmethod
-    def draw(lines: Sequence[str]) -> None:
-        """Draw `lines` from the top. Old lines are overwritten, because clearing would flicker."""
-        body = f"{CLEAR_LINE}\r\n".join(lines)
-        sys.stdout.write(f"{HOME}{body}{CLEAR_LINE}{CLEAR_BELOW}")
-        sys.stdout.flush()
-
-    @staticmethod
-    def keys(seconds: float) -> list[str]:
-        """Wait up to `seconds` for input. Return special keys by name, and characters unchanged."""
-        if not select.select([sys.stdin], [], [], seconds)[0]:
-            return []
-        data = os.read(sys.stdin.fileno(), MAX_KEY_BYTES)
-        if not data:
-            return ["q"]  # the terminal is gone
-        text = data.decode("utf-8", "replace")
-        return [KEYS[text]] if text in KEYS else [KEYS.get(char, char) for char in text]
+def _read_keys(seconds: float) -> list[str]:
+    """Wait up to `seconds` for input. Return special keys by name, and characters unchanged."""
+    if not select.select([sys.stdin], [], [], seconds)[0]:
+        return []
+    data = os.read(sys.stdin.fileno(), MAX_KEY_BYTES)
+    if not data:
+        return ["q"]  # the terminal is gone
+    text = data.decode("utf-8", "replace")
+    return [KEYS[text]] if text in KEYS else [KEYS.get(char, char) for char in text]
 
 
 @contextmanager
-def keyboard() -> Iterator[Keyboard]:
+def _raw_terminal() -> Iterator[None]:
     """Switch the terminal to raw mode and the alternate screen until the context exits."""
     before = termios.tcgetattr(sys.stdin)
     try:
         tty.setraw(sys.stdin, termios.TCSANOW)
         sys.stdout.write(ENTER_ALTERNATE_SCREEN)
-        yield Keyboard()
+        yield
     finally:
         termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
         sys.stdout.write(LEAVE_ALTERNATE_SCREEN)
@@ -107,16 +98,16 @@ def watch(
         return
     coloured = not os.environ.get("NO_COLOR")
     view = ViewOptions()
-    with keyboard() as screen:
+    with _raw_terminal():
         while True:
             cluster = fetch()
             traffic = fetch_traffic(cluster)
             fetched_at = monotonic()
             while (left := fetched_at + INTERVAL - monotonic()) > 0:
-                width, height = screen.size()
+                width, height = shutil.get_terminal_size()
                 view = clamp_scroll(view, cluster, height)
-                screen.draw(render_screen(cluster, view, (width, height), coloured=coloured, traffic=traffic))
-                for key in screen.keys(left):
+                _draw(render_screen(cluster, view, (width, height), coloured=coloured, traffic=traffic))
+                for key in _read_keys(left):
                     if key == "q" and not view.is_typing:
                         return
                     view = after_key(view, key, height)
