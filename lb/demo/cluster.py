@@ -30,7 +30,7 @@ class ChildProcesses:
     """Starts and stops processes by name. Call `stop_all` at the end, so that no process is left."""
 
     def __init__(self) -> None:
-        self._running: dict[str, trio.Process] = {}
+        self.by_name: dict[str, trio.Process] = {}
 
     async def start(self, name: str, command: Sequence[str], log: Path) -> trio.Process:
         """Start `command` and redirect its output to the file `log`.
@@ -49,29 +49,9 @@ class ChildProcesses:
         """
         return await self._start(name, command, subprocess.DEVNULL, subprocess.PIPE)
 
-    def signal(self, name: str, number: signal.Signals) -> None:
-        """Send a signal to a process. Do nothing if the process has exited."""
-        self._running[name].send_signal(number)
-
-    async def wait(self, name: str) -> int:
-        """Wait until the process exits, and return its exit code."""
-        return await self._running[name].wait()
-
-    def pid(self, name: str) -> int:
-        """Return the ID of the process."""
-        return self._running[name].pid
-
-    def is_known(self, name: str) -> bool:
-        """Return whether a process with this name was started."""
-        return name in self._running
-
-    def has_ended(self, name: str) -> bool:
-        """Return whether the process has exited."""
-        return self._running[name].poll() is not None
-
     async def stop(self, name: str) -> bool:
         """Send SIGTERM, twice if necessary, and wait. Return False if the process is still running."""
-        process = self._running[name]
+        process = self.by_name[name]
         for _ in range(2):
             process.terminate()
             with trio.move_on_after(STOP_TIMEOUT):
@@ -81,11 +61,11 @@ class ChildProcesses:
 
     async def stop_all(self) -> None:
         """Kill the processes that are still running, with their children."""
-        for process in self._running.values():
+        for process in self.by_name.values():
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         with trio.move_on_after(KILL_TIMEOUT):
-            for process in self._running.values():
+            for process in self.by_name.values():
                 await process.wait()
 
     async def _start(self, name: str, command: Sequence[str], stdout: int, stderr: int) -> trio.Process:
@@ -97,7 +77,7 @@ class ChildProcesses:
             # Ctrl-C in the terminal must reach only the demo, which stops its children in order.
             start_new_session=True,
         )
-        self._running[name] = process
+        self.by_name[name] = process
         return process
 
 
@@ -150,7 +130,7 @@ class DemoCluster:
         manager would.
         """
         name = f"web-{number}"
-        deploy, pid = f"{name}-deploy", self._processes.pid(name)
+        deploy, pid = f"{name}-deploy", self._processes.by_name[name].pid
         command = [
             *(sys.executable, "-m", "gossip", "deploy"),
             *("--rpc-addr", f"{self.sandbox.host(number)}:{RPC_PORT}"),
@@ -159,27 +139,27 @@ class DemoCluster:
         await self._processes.start(deploy, command, self.sandbox.log(deploy))
 
         async def restart_after_exit() -> None:
-            await self._processes.wait(name)
+            await self._processes.by_name[name].wait()
             await self._start_server(name, number)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(restart_after_exit)
-            exit_code = await self._processes.wait(deploy)
+            exit_code = await self._processes.by_name[deploy].wait()
             nursery.cancel_scope.cancel()
         return exit_code
 
     def kill(self, name: str) -> None:
         """Send SIGKILL to a web server and its agent, as if their host had lost power."""
         for process in (name, _agent(name)):
-            self._processes.signal(process, signal.SIGKILL)
+            self._processes.by_name[process].send_signal(signal.SIGKILL)
 
     def stop_agent(self, name: str) -> None:
         """Send SIGTERM to a host's agent, which then leaves the cluster gracefully and exits."""
-        self._processes.signal(_agent(name), signal.SIGTERM)
+        self._processes.by_name[_agent(name)].send_signal(signal.SIGTERM)
 
     def has_left(self, name: str) -> bool:
         """Return whether the host's agent has exited."""
-        return self._processes.has_ended(_agent(name))
+        return self._processes.by_name[_agent(name)].poll() is not None
 
     async def stop_server(self, name: str) -> bool:
         """Stop a web server gracefully. Return False if it does not exit in time."""
@@ -187,7 +167,7 @@ class DemoCluster:
 
     async def stop_all(self) -> None:
         """Stop every process, including HAProxy, which survives the death of the load balancer."""
-        if self._processes.is_known(LB):
+        if LB in self._processes.by_name:
             await self._processes.stop(LB)
         await self._processes.stop_all()
         if master := ProcessRecord(self.sandbox.directory / RECORD_NAME).find():

@@ -315,15 +315,13 @@ def test_occupied_address_block_is_skipped(monkeypatch: pytest.MonkeyPatch) -> N
 async def test_stop_sends_sigterm_and_stop_all_sends_sigkill(tmp_path: Path) -> None:
     processes = ChildProcesses()
     await processes.start("gentle", ["sleep", "60"], tmp_path / "log")
-    assert processes.is_known("gentle")
-    assert not processes.is_known("nobody")
+    assert list(processes.by_name) == ["gentle"]
     assert await processes.stop("gentle")
-    assert processes.has_ended("gentle")
-    assert await processes.wait("gentle") == -signal.SIGTERM
+    assert processes.by_name["gentle"].poll() == -signal.SIGTERM
     await processes.start("other", ["sleep", "60"], tmp_path / "log")
-    processes.signal("other", signal.SIGSTOP)
+    processes.by_name["other"].send_signal(signal.SIGSTOP)
     await processes.stop_all()
-    assert await processes.wait("other") == -signal.SIGKILL
+    assert await processes.by_name["other"].wait() == -signal.SIGKILL
 
 
 @pytest.mark.trio
@@ -517,7 +515,7 @@ async def test_cleanup_stops_haproxy_even_if_the_load_balancer_has_died(folder: 
         try:
             await cluster.start_lb(nursery)
             await eventually_async(ProcessRecord(folder / RECORD_NAME).find)
-            cluster._processes.signal(LB, signal.SIGKILL)
+            cluster._processes.by_name[LB].send_signal(signal.SIGKILL)
         finally:
             await cluster.stop_all()
     assert_no_process_is_left(folder)
