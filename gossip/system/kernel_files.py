@@ -7,11 +7,11 @@ _START_TIME = 19
 """The index of the start time in `process_fields`. It is field 22 in proc(5)."""
 
 
-def read_file(path: str) -> str:
+def read_file(path: str | os.PathLike[str], limit: int = MAX_READ) -> str:
     """Return the beginning of a file, or "" if the file cannot be read."""
     try:
         with open(path, "rb") as file:  # noqa: PTH123
-            return os.fsdecode(file.read(MAX_READ))
+            return os.fsdecode(file.read(limit))
     except OSError:
         return ""
 

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Sequence
+from dataclasses import dataclass
 from http import HTTPStatus
 from urllib.parse import unquote_to_bytes
 
@@ -41,24 +42,16 @@ ROLLBACK_TIMEOUT = 45.0
 """Seconds that ``gossip-lb rollback`` waits. After that, the rollback stays requested."""
 
 
+@dataclass(frozen=True)
 class CommandHandlers:
     """Executes an operator's commands on one load balancer, and reports what is true afterwards."""
 
-    def __init__(
-        self,
-        changes: ChangeDetector,
-        applier: ConfigApplier,
-        history: History,
-        drains: DrainStore,
-        exchange: DrainReplication,
-        outcomes: Outcomes,
-    ) -> None:
-        self._outcomes = outcomes
-        self._drains = drains
-        self._exchange = exchange
-        self._changes = changes
-        self._applier = applier
-        self._history = history
+    changes: ChangeDetector
+    applier: ConfigApplier
+    history: History
+    drains: DrainStore
+    exchange: DrainReplication
+    outcomes: Outcomes
 
     @property
     def routes(self) -> Routes:
@@ -73,43 +66,43 @@ class CommandHandlers:
 
     async def _freeze(self, _request: Request) -> Response:
         try:
-            await self._applier.begin_freeze("an operator froze it")
+            await self.applier.begin_freeze("an operator froze it")
         except SwapError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot freeze: {error}")
         log.warning("frozen by a person", extra=EVENT)
-        return _respond(await self._outcomes.of_backends())
+        return _respond(await self.outcomes.of_backends())
 
     async def _unfreeze(self, _request: Request) -> Response:
-        was_frozen = self._applier.freeze is not None
-        running, desired = self._applier.running, self._applier.desired
+        was_frozen = self.applier.freeze is not None
+        running, desired = self.applier.running, self.applier.desired
         try:
-            await self._applier.end_freeze()
+            await self.applier.end_freeze()
         except OSError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot unfreeze: {os_reason(error)}")
         if was_frozen:
             log.warning("released by a person", extra=EVENT)
         warnings = warn_about_lost_passwords(running, desired.config if desired else None)
-        problem = await wait_until_applied(self._applier)
-        backends = asdict(await self._outcomes.of_backends())
+        problem = await wait_until_applied(self.applier)
+        backends = asdict(await self.outcomes.of_backends())
         return _respond(UnfreezeResult(was_frozen=was_frozen, problem=problem, warnings=warnings, **backends))
 
     async def _roll_back(self, request: Request) -> Response:
-        if reason := self._changes.mode.rollback_refusal:
+        if reason := self.changes.mode.rollback_refusal:
             return error_response(HTTPStatus.CONFLICT, reason)
         wanted = request.path.removeprefix(ROLLBACK)
-        await self._applier.wait_until_idle()  # a change in progress belongs in the history
-        entries = await trio.to_thread.run_sync(self._history.entries)
+        await self.applier.wait_until_idle()  # a change in progress belongs in the history
+        entries = await trio.to_thread.run_sync(self.history.entries)
         entry = _find(entries, wanted)
         if entry is None:
             reason = "there is no earlier file" if wanted == LAST else f"there is no change {wanted!r}"
             return error_response(HTTPStatus.NOT_FOUND, f"{reason}: see 'gossip-lb history'")
-        content = await trio.to_thread.run_sync(self._history.content, entry)
+        content = await trio.to_thread.run_sync(self.history.content, entry)
         if content is None:
             return error_response(HTTPStatus.GONE, f"the file of change {entry.id} is no longer kept")
         config = await trio.to_thread.run_sync(parse_config, content)
         reason = f"an operator rolled back to change {entry.id}"
         log.warning("rolled back by a person", extra={**EVENT, "id": entry.id})
-        running = self._applier.running
+        running = self.applier.running
         try:
             problem = await self._restore(DesiredConfig(config, reason))
         except SwapError as error:
@@ -120,7 +113,7 @@ class CommandHandlers:
         if problem:
             message = f"change {entry.id} is not in effect: {problem} (everything is frozen now)"
             return error_response(HTTPStatus.CONFLICT, "; ".join((message, *warnings)))
-        backends = asdict(await self._outcomes.of_backends())
+        backends = asdict(await self.outcomes.of_backends())
         return _respond(
             RollbackResult(id=entry.id, at=entry.at, reason=entry.reason, warnings=warnings, **backends)
         )
@@ -130,26 +123,26 @@ class CommandHandlers:
         is_on = request.path.startswith(DRAIN)
         quoted_name = request.path.removeprefix(DRAIN if is_on else UNDRAIN)
         member = unquote_to_bytes(quoted_name).decode("utf-8", "surrogateescape")
-        if not self._exchange.knows(member):
+        if not self.exchange.knows(member):
             reason = f"no member is called {member!r}: see the first column of 'gossip-lb status'"
             return error_response(HTTPStatus.NOT_FOUND, reason)
-        record = self._drains.new_record(member, is_on=is_on)
+        record = self.drains.new_record(member, is_on=is_on)
         try:
-            delivery = await self._exchange.publish(record)
+            delivery = await self.exchange.publish(record)
         except FullError as error:
             return error_response(HTTPStatus.CONFLICT, f"nothing has changed: {error}")
         except (SwapError, LocalProtocolError) as error:
             until = ", and only until it restarts" if isinstance(error, SwapError) else ""
             reason = f"the command applies only at this balancer{until}: {error}; fix that and repeat it"
             return error_response(HTTPStatus.CONFLICT, reason)
-        outcomes = await self._exchange.outcomes(record, delivery.accepted)
+        outcomes = await self.exchange.outcomes(record, delivery.accepted)
         result = DrainResult(
             member=member,
             drained=is_on,
             at=tuple(delivery.accepted),
             silent=(*delivery.silent, *delivery.rejected),
             rejected=tuple(delivery.rejected),
-            failed=tuple(self._exchange.peers(MemberStatus.FAILED)),
+            failed=tuple(self.exchange.peers(MemberStatus.FAILED)),
             balancers=tuple(BalancerOutcome(name=name, **asdict(each)) for name, each in outcomes.items()),
         )
         return _respond(result)
@@ -160,7 +153,7 @@ class CommandHandlers:
         Raises:
             SwapError: the freeze cannot be stored, and nothing has changed.
         """
-        applier = self._applier
+        applier = self.applier
         await applier.begin_freeze(earlier.reason, roll_back_to=earlier)
         earlier_rejection = applier.rejected
         with trio.move_on_after(ROLLBACK_TIMEOUT):

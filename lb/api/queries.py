@@ -1,6 +1,7 @@
 """The GET handlers of the control socket: ``gossip-lb status``, ``plan``, ``history`` and ``diff``."""
 
 import re
+from dataclasses import dataclass
 from difflib import unified_diff
 from http import HTTPStatus
 
@@ -33,24 +34,16 @@ _DIGEST = re.compile(rb"^([ \t]*setenv \w+|# digest|# backends) [0-9a-f]{64}$", 
 _PASSWORD = re.compile(r"\b(acl lb\.password|stats\s+auth|user\s.*?password)\s.*")
 
 
+@dataclass(frozen=True)
 class QueryHandlers:
     """Reports on one load balancer. No handler changes anything."""
 
-    def __init__(
-        self,
-        reporter: StatusReporter,
-        controller: Controller,
-        balancer: HAProxyBalancer,
-        applier: ConfigApplier,
-        target: SyncTarget,
-        history: History,
-    ) -> None:
-        self._reporter = reporter
-        self._controller = controller
-        self._balancer = balancer
-        self._applier = applier
-        self._target = target
-        self._history = history
+    reporter: StatusReporter
+    controller: Controller
+    balancer: HAProxyBalancer
+    applier: ConfigApplier
+    target: SyncTarget
+    history: History
 
     @property
     def routes(self) -> Routes:
@@ -64,20 +57,20 @@ class QueryHandlers:
 
     async def _status(self, _request: Request) -> Response:
         """Return the content of ``/v1/lb``, and the digests of haproxy.cfg, the worker and the plan."""
-        status = await self._reporter.read()
+        status = await self.reporter.read()
         digests = await self._digests()
-        freeze = self._applier.freeze
+        freeze = self.applier.freeze
         response = CommandStatus(
             **asdict(status),
             verdict=self._verdict(status, digests),
             digests=digests,
             frozen=None if freeze is None else Frozen(freeze.since, freeze.reason),
-            drained=tuple(sorted(self._controller.decisions.drained_members)),
+            drained=tuple(sorted(self.controller.decisions.drained_members)),
         )
         return await as_long_json(await as_json_fields(response))
 
     async def _digests(self) -> Digests:
-        content, desired = await self._read_file(), self._applier.desired
+        content, desired = await self._read_file(), self.applier.desired
         return Digests(
             file=file_digest(content) if content else "",
             worker=await self._running(desired.config.digest_variable if desired else DIGEST_VARIABLE),
@@ -86,13 +79,13 @@ class QueryHandlers:
 
     async def _read_file(self) -> bytes:
         try:
-            return await trio.to_thread.run_sync(self._target.file.read) or b""
+            return await trio.to_thread.run_sync(self.target.file.read) or b""
         except SwapError:
             return b""
 
     async def _running(self, variable: str) -> str:
         try:
-            return await self._target.haproxy.runtime.digest(variable) or ""
+            return await self.target.haproxy.runtime.digest(variable) or ""
         except HAProxyError:
             return ""
 
@@ -101,9 +94,9 @@ class QueryHandlers:
         return await self._running(config.digest_variable) == file_digest(config.content)
 
     def _verdict(self, status: BalancerStatus, digests: Digests) -> str:
-        if self._applier.freeze is not None:
+        if self.applier.freeze is not None:
             return HELD
-        is_held = self._applier.status.blocker is Blocker.EXTERNAL_CHANGE
+        is_held = self.applier.status.blocker is Blocker.EXTERNAL_CHANGE
         if status.phase in (PolicyPhase.HELD, PolicyPhase.DEGRADED) or is_held:
             return HELD
         if status.problem or not digests.worker:
@@ -113,21 +106,21 @@ class QueryHandlers:
 
     async def _plan(self, _request: Request) -> Response:
         """Return the next change of haproxy.cfg if nothing else happens, and the reason for it."""
-        if not self._controller.has_begun:
+        if not self.controller.has_begun:
             return error_response(
                 HTTPStatus.SERVICE_UNAVAILABLE, "gossip-lb is starting: try again in a moment"
             )
-        healths = {server.key: health for server, health in (await self._balancer.healths()).items()}
-        forecast = await self._controller.forecast(healths)
-        plan, changes, seconds = self._controller.decisions.plan, list[object](), 0.0
+        healths = {server.key: health for server, health in (await self.balancer.healths()).items()}
+        forecast = await self.controller.forecast(healths)
+        plan, changes, seconds = self.controller.decisions.plan, list[object](), 0.0
         if forecast is not None:
-            plan, seconds = self._controller.plan_for(forecast.decision.members), forecast.seconds
+            plan, seconds = self.controller.plan_for(forecast.decision.members), forecast.seconds
             changes = [to_builtins(change) for change in forecast.decision.changes]
-        present, desired = await self._read_file(), self._applier.desired
-        if self._applier.status.blocker is Blocker.REJECTED_EDIT:  # gossip-lb never undoes that edit
-            present = self._target.changes.expected or present
+        present, desired = await self._read_file(), self.applier.desired
+        if self.applier.status.blocker is Blocker.REJECTED_EDIT:  # gossip-lb never undoes that edit
+            present = self.target.changes.expected or present
         try:
-            content = self._balancer.preview(plan)
+            content = self.balancer.preview(plan)
         except ConfigError as error:
             return error_response(HTTPStatus.CONFLICT, f"cannot render the next file: {error}")
         is_pending = desired is not None and (
@@ -137,22 +130,22 @@ class QueryHandlers:
             {
                 "changes": changes,
                 "seconds": round(seconds, 1),
-                "frozen": self._applier.freeze is not None,
+                "frozen": self.applier.freeze is not None,
                 "decided": desired.reason if desired is not None and is_pending else "",
-                "problem": str(self._applier.freeze or self._applier.status.fault(trio.current_time())),
+                "problem": str(self.applier.freeze or self.applier.status.fault(trio.current_time())),
                 "diff": await trio.to_thread.run_sync(unified, present, content, ("now", "next")),
             }
         )
 
     async def _changes(self, _request: Request) -> Response:
         """List the changes, oldest first."""
-        entries = await trio.to_thread.run_sync(self._history.entries)
+        entries = await trio.to_thread.run_sync(self.history.entries)
         return as_json({"changes": to_builtins(entries)})
 
     async def _difference(self, request: Request) -> Response:
         """Compare two configurations of the history (``ID-ID``), or one with its predecessor (``ID``)."""
         ids = request.path.removeprefix(DIFF).split("-")
-        entries = await trio.to_thread.run_sync(self._history.entries)
+        entries = await trio.to_thread.run_sync(self.history.entries)
         by_id = {str(entry.id): position for position, entry in enumerate(entries)}
         if unknown := [history_id for history_id in ids if history_id not in by_id] or ids[2:]:
             return error_response(
@@ -161,7 +154,7 @@ class QueryHandlers:
         positions = [by_id[history_id] for history_id in ids]
         first, last = (positions[0] - 1, positions[0]) if len(positions) == 1 else positions
         contents = [
-            await trio.to_thread.run_sync(self._history.content, entries[position]) if position >= 0 else b""
+            await trio.to_thread.run_sync(self.history.content, entries[position]) if position >= 0 else b""
             for position in (first, last)
         ]
         if None in contents:

@@ -16,7 +16,7 @@ from gossip.errors import ConfigError, GossipError, LocalProtocolError, os_reaso
 from gossip.serf.queries import IncomingQuery
 from gossip.serving.listening import listening
 from gossip.system.atomic_file import replace_file
-from gossip.system.safe_read import read_bounded
+from gossip.system.safe_read import read_or_empty
 from lb.certificates.automatic.orders import ChallengeError
 from lb.certificates.worker import Worker
 from lb.peer_group import peer_balancers, peer_query
@@ -70,9 +70,7 @@ class ChallengeMap:
 
     def _append(self, key_authorization: str) -> list[str]:
         """Add an entry to the file, and return the entries that no longer fit."""
-        entries = []
-        with suppress(ConfigError):
-            entries = _KEY_AUTHORIZATION.findall(read_bounded(self._path, "the map").decode(errors="replace"))
+        entries = _KEY_AUTHORIZATION.findall(read_or_empty(self._path).decode(errors="replace"))
         entries = list(dict.fromkeys((*entries, key_authorization)))
         content = "".join(f"{_token_of(each)} {each}\n" for each in entries[-MAX_CHALLENGES:])
         with suppress(OSError):  # with a full disk, the running worker still answers for the other balancers

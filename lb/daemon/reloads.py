@@ -104,13 +104,10 @@ class Reloads:
             except ConfigError as error:
                 result = ReloadResult(rejected=str(error))
             file = str(self._file.resolve()) if self._file else None
-            return as_json({**as_json_object(result), "agent_ports": _ports_of(agent.config), "file": file})
+            ports = [endpoint.port for endpoint in listeners_of(agent.config).values()]
+            return as_json({**as_json_object(result), "agent_ports": ports, "file": file})
 
         return {("POST", RELOAD_PATH): reload, ("GET", RELOAD_PATH): preview}
 
     def _read_with_edited_variables(self) -> Settings:
         return self._read(with_edited_variables(os.environ, "lb"))
-
-
-def _ports_of(config: AgentConfig) -> list[int]:
-    return [endpoint.port for endpoint in listeners_of(config).values()]

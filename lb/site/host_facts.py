@@ -197,18 +197,15 @@ def render_for_host(settings: LbConfig, carried: Carried | None = None) -> Rende
 
 def validator_of(settings: LbConfig) -> Validator:
     """Return the validator for new versions of haproxy.cfg, which imitates the running HAProxy."""
-    command = settings.validate_command or (settings.haproxy_binary, "-c", "-f", FILE_PLACEHOLDER)
+    timeout, master = settings.validate_timeout, settings.sockets.existing_master
+    if settings.validate_command:  # a custom command may need gossip-lb's environment instead of HAProxy's
+        return Validator(settings.validate_command, timeout, lambda: working_directory(master()))
     return Validator(
-        command,
-        settings.validate_timeout,
-        lambda: working_directory(settings.sockets.existing_master()),
-        # A custom command may need gossip-lb's environment instead of HAProxy's.
-        lambda: None if settings.validate_command else environment(settings.sockets.existing_master()),
-        lambda: (
-            ()
-            if settings.validate_command
-            else files_read_by(settings.sockets.existing_master(), settings.target)
-        ),
-        lambda: () if settings.validate_command else validation_options(settings.sockets.existing_master()),
-        is_haproxy=not settings.validate_command,
+        (settings.haproxy_binary, "-c", "-f", FILE_PLACEHOLDER),
+        timeout,
+        lambda: working_directory(master()),
+        lambda: environment(master()),
+        lambda: files_read_by(master(), settings.target),
+        lambda: validation_options(master()),
+        is_haproxy=True,
     )

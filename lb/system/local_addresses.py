@@ -9,6 +9,8 @@ import re
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
 
+from gossip.system.kernel_files import read_file
+
 FIB_TRIE = Path("/proc/net/fib_trie")
 IF_INET6 = Path("/proc/net/if_inet6")
 MAX_BYTES = 4 * 1024 * 1024
@@ -17,14 +19,7 @@ _LOCAL = re.compile(r"\|-- ([0-9.]+)\n\s+/32 host LOCAL")
 
 def local_addresses() -> frozenset[str]:
     """Return this host's addresses in canonical form. The set is empty if /proc is unavailable."""
-    ipv4 = _LOCAL.findall(_read(FIB_TRIE))
-    ipv6 = (str(IPv6Address(int(line.split()[0], 16))) for line in _read(IF_INET6).splitlines() if line)
+    ipv4 = _LOCAL.findall(read_file(FIB_TRIE, MAX_BYTES))
+    rows = read_file(IF_INET6, MAX_BYTES).splitlines()
+    ipv6 = (str(IPv6Address(int(row.split()[0], 16))) for row in rows if row)
     return frozenset(text for text in (*ipv4, *ipv6) if not ip_address(text).is_loopback)
-
-
-def _read(path: Path) -> str:
-    try:
-        with path.open("rb") as source:
-            return source.read(MAX_BYTES).decode("ascii", "replace")
-    except OSError:
-        return ""

@@ -15,7 +15,7 @@ import re
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import trio
@@ -162,17 +162,14 @@ def attach(master: RunningMaster, *, is_ours: bool) -> Process | None:
 
 def _spawn(command: list[str]) -> Process:
     log, write_end = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
-    try:
+    with ExitStack() as on_failure, ExitStack() as always:
+        on_failure.callback(os.close, log)
+        always.callback(os.close, write_end)
         with suppress(OSError):
             fcntl.fcntl(log, fcntl.F_SETPIPE_SZ, LOG_PIPE_BYTES)
         # Reopen the pipe for reading and writing, so that HAProxy gets no SIGPIPE after gossip-lb exits.
         read_write = os.open(f"/proc/self/fd/{write_end}", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
-    except BaseException:
-        os.close(log)
-        raise
-    finally:
-        os.close(write_end)
-    try:
+        always.callback(os.close, read_write)
         child = subprocess.Popen(  # noqa: S603 - the administrator's own command
             command,
             env=without_secrets(dict(os.environ)),
@@ -181,18 +178,10 @@ def _spawn(command: list[str]) -> Process:
             stderr=read_write,
             start_new_session=True,
         )
-    except BaseException:
-        os.close(log)
-        raise
-    finally:
-        os.close(read_write)
-    try:
+        on_failure.callback(child.wait)
+        on_failure.callback(child.kill)
         pidfd = open_pidfd(child.pid)
-    except BaseException:
-        child.kill()
-        child.wait()
-        os.close(log)
-        raise
+        on_failure.pop_all()
     child.returncode = 0  # the child is reaped through the pidfd, so Popen must not wait for it or warn
     return Process(child.pid, pidfd, log, is_ours=True)
 
