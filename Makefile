@@ -128,13 +128,14 @@ $(BIN)/uv: $(VENV)/ready
 # The locked versions must install on every supported Python, whichever Python resolves them.
 OLDEST_PYTHON = $(shell sed -n 's/^requires-python = ">=\(.*\)"/\1/p' pyproject.toml)
 RESOLVE = $(BIN)/uv pip compile -q --python-version $(OLDEST_PYTHON) --generate-hashes --no-header --no-annotate
+RESOLVE_INTERPRETER = micromamba create -q --dry-run --json -p build/none --no-deps --override-channels -c conda-forge --platform $(1) \
+  python=$(OLDEST_PYTHON) openssl libffi libzlib bzip2 liblzma libexpat libuuid | $(BIN)/python -c 'import json, sys; \
+  print("@EXPLICIT", *(x["url"] + "\#" + x["sha256"] for x in json.load(sys.stdin)["actions"]["LINK"]), sep="\n")'
 
 lock: $(BIN)/uv  ## resolve the lock files anew from pyproject.toml
 	$(RESOLVE) --upgrade --extra lb --extra mdns --extra pretty --group dev pyproject.toml -o requirements/dev.lock
-	micromamba create -q --dry-run --json -p build/none --no-deps --override-channels -c conda-forge --platform linux-64 \
-	  python=$(OLDEST_PYTHON) openssl libffi libzlib bzip2 liblzma libexpat libuuid | $(BIN)/python -c 'import json, sys; \
-	  print("@EXPLICIT", *(x["url"] + "#" + x["sha256"] for x in json.load(sys.stdin)["actions"]["LINK"]), sep="\n")' \
-	  >deploy/package/interpreter.lock
+	$(call RESOLVE_INTERPRETER,linux-64) >deploy/package/interpreter-amd64.lock
+	$(call RESOLVE_INTERPRETER,linux-aarch64) >deploy/package/interpreter-arm64.lock
 	$(RESOLVE) --extra lb -c requirements/dev.lock pyproject.toml -o images/requirements.lock
 	$(RESOLVE) --upgrade --group page -c requirements/dev.lock -o requirements/page.lock
 	$(RESOLVE) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock

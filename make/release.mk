@@ -22,8 +22,8 @@ release: committed $(BIN)/uv $(SUPPORTED_PACKAGES)  ## wheel, source archive, pa
 	done
 	docker run --rm --network none gossip-agent:$(RELEASE) --print-config >/dev/null
 	docker run --rm --network none --entrypoint sh gossip-haproxy:$(RELEASE) -ec 'haproxy -v; gossip-lb run --print-config' >/dev/null
-	docker save $(RELEASE_IMAGES:%=gossip-%:$(RELEASE)) >$(RELEASE_DIR)/images-$(ARCH).tar
-	gzip $(RELEASE_DIR)/images-$(ARCH).tar
+	docker save $(RELEASE_IMAGES:%=gossip-%:$(RELEASE)) >$(RELEASE_DIR)/images-$(HOST_ARCH).tar
+	gzip $(RELEASE_DIR)/images-$(HOST_ARCH).tar
 	cd $(RELEASE_DIR) && sha256sum -- * >SHA256SUMS && ls -sh1
 
 # The version names a commit, so the files must have exactly that commit's content.

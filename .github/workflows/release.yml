@@ -16,7 +16,7 @@ jobs:
       matrix:
         include:
           - {arch: amd64, runner: ubuntu-24.04, files: "*"}
-          - {arch: arm64, runner: ubuntu-24.04-arm, files: "images-*"}
+          - {arch: arm64, runner: ubuntu-24.04-arm, files: "*arm64*"}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 30
     steps:
@@ -57,7 +57,7 @@ jobs:
           merge-multiple: true
       - name: Complete and verify the checksums
         run: |
-          sha256sum images-arm64.tar.gz >> SHA256SUMS
+          sha256sum -- *arm64* >> SHA256SUMS
           sha256sum -c SHA256SUMS
 
       - name: Push the images

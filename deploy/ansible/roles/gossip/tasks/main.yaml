@@ -1,6 +1,13 @@
+- name: Read the host's architecture
+  ansible.builtin.command: dpkg --print-architecture
+  register: gossip_architecture
+  changed_when: false
+  check_mode: false
+  when: gossip_folder != ""
+
 - name: Copy the packages
   ansible.builtin.copy:
-    src: "{{ gossip_folder }}/{{ item }}_{{ gossip_version }}_amd64.deb"
+    src: "{{ gossip_folder }}/{{ item }}_{{ gossip_version }}_{{ gossip_architecture.stdout }}.deb"
     dest: /var/cache/apt/{{ item }}.deb
     mode: "0644"
   loop: "{{ gossip_programs }}"
