@@ -78,6 +78,22 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
                 nursery.cancel_scope.cancel()
 
 
+async def test_health_check_of_an_added_server_uses_the_proxy_protocol(site: HAProxySite, nursery) -> None:
+    received, port = [], free_port()
+
+    async def receive(stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError):
+            received.append(await stream.receive_some())
+
+    await nursery.start(partial(trio.serve_tcp, receive, port, host=HOST))
+    old, new = (with_options(site.content(servers), "send-proxy") for servers in ({}, {"b": port}))
+    async with site.running(old), applying(site) as applier:
+        await start(site, applier, old)
+        applier.want(desired(new, "b joined"))
+        await eventually_async(lambda: any(each.startswith(b"PROXY ") for each in received))
+        assert await reloads(site) == 0
+
+
 async def test_agent_check_that_reports_only_a_weight_lets_an_added_server_serve(site: HAProxySite) -> None:
     async def report(stream: trio.SocketStream) -> None:
         async with stream:

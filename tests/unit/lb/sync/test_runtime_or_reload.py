@@ -148,6 +148,23 @@ def test_option_that_only_cancels_another_needs_no_reload():
     assert ";enable agent web/b" in next(commands(change, ()))
 
 
+@pytest.mark.parametrize(
+    ("options", "implied"),
+    [
+        ("ssl", ["check-ssl"]),
+        ("ssl no-ssl", []),
+        ("ssl no-check-ssl", []),
+        ("ssl port 81", []),
+        ("send-proxy-v2", ["check-send-proxy"]),
+        ("send-proxy no-send-proxy", []),
+    ],
+)
+def test_added_server_gets_the_check_options_that_haproxy_cfg_implies(options, implied):
+    more = f"    default-server check {options}\n"
+    change = find_change(file(more=more), file("b 10.0.0.2:80", more=more))
+    assert [word for word in change.added[0].options if word.startswith("check-")] == implied
+
+
 def test_cookie_that_is_named_like_an_option_is_kept():
     assert find_change(file(), file("b 10.0.0.2:80 cookie stick")).added[0].options[-2:] == (
         "cookie",
