@@ -162,6 +162,7 @@ class Host(Member):
         for flag, value in self.flags.items():
             name = "SERVICES" if flag == "service" else flag.upper().replace("-", "_")
             self.env[f"GOSSIP_{name}"] = ",".join(value) if isinstance(value, list) else str(value)
+        command = ("setpriv", "--pdeathsig=KILL", *command)  # `stop` does not reach its process group
         # `env` prevents a fork. `gossip run` derives the agent's command from its own command line.
         self.daemon = self.spawn(["env", *self.program, "run", "--", *command], "daemon.log")
         eventually(self.members, TIMEOUT, self.log)
