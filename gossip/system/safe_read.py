@@ -60,7 +60,7 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
 def check_mount(path: Path) -> None:
     """Raise `ConfigError` if `path` is in a deleted directory. A mount never shows the replacement."""
     with suppress(OSError):
-        if path.parent.stat().st_nlink == 0:
+        if Path(path).parent.stat().st_nlink == 0:
             raise ConfigError(
                 f"cannot read {path}: its mounted directory was deleted: "
                 "restore the directory, and then restart the container"
