@@ -12,6 +12,9 @@ from tests.e2e.containers.visitors import Response
 
 ONE_TAB_VISITORS = 42
 TWO_TAB_VISITORS = 6
+SLOW_VISITORS = 2
+"""Each slow POST occupies one of a container's four threads."""
+SLOW_POST_SECONDS = 7
 SHARES_FROM, SHARES_UNTIL = 2.0, 10.0
 """The period in which shares are counted, in seconds after a change."""
 
@@ -24,17 +27,19 @@ class Audience:
         self._shop = shop
         self.one_tab = shop.visitors(count=ONE_TAB_VISITORS)
         self._two_tabs = shop.visitors(count=TWO_TAB_VISITORS, has_second_tab=True)
+        self._slow = shop.visitors(count=SLOW_VISITORS, post_seconds=SLOW_POST_SECONDS)
         self._containers: set[str] = set()
         self._changed_at = 0.0
 
     @property
     def _responses(self) -> list[Response]:
+        """The responses that should be quick."""
         return self.one_tab.responses + self._two_tabs.responses
 
     @contextmanager
     def browsing(self) -> Iterator["Audience"]:
         """Let the visitors browse during a ``with`` block."""
-        with self.one_tab, self._two_tabs:
+        with self._slow, self.one_tab, self._two_tabs:
             yield self
 
     def watch_shares(self) -> None:
@@ -51,9 +56,9 @@ class Audience:
 
     def figures(self) -> Figures:
         """Return what the visitors have seen."""
-        failures = self.one_tab.failures + self._two_tabs.failures
+        failures = self.one_tab.failures + self._two_tabs.failures + self._slow.failures
         return Figures(
-            failed_requests=Count(failures.total(), len(self._responses)),
+            failed_requests=Count(failures.total(), len(self._responses) + len(self._slow.responses)),
             failures=dict(failures),
             broken_pages=Count(self.one_tab.broken_pages, len(self.one_tab.visits)),
             broken_in_two_tabs=Count(self._two_tabs.broken_pages, len(self._two_tabs.visits)),

@@ -60,7 +60,8 @@ def page(request):
     return respond(Template(PAGE).render(RequestContext(request)), fails=fails)
 
 
-def basket(_request):
+def basket(request):
+    time.sleep(int(request.POST.get("seconds", 0)))
     return respond("thank you", fails=RELEASE == "bad-basket")
 
 
