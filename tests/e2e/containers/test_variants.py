@@ -6,8 +6,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
+import yaml
 
-from tests.e2e.containers.engine import BUILD_TIMEOUT, ComposeSite, Images, docker
+from tests.e2e.containers.engine import BUILD_TIMEOUT, ROOT, ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.urls import urlopen
@@ -30,8 +31,12 @@ def serves(site: ComposeSite, *services: str) -> bool:
     return is_served_by(site, {site.container(service).id for service in services})
 
 
-def test_sidecar_example_builds_and_serves(new_site: Callable[..., ComposeSite], agent_image: str) -> None:
-    with new_site(SIDECAR) as site:
+def test_sidecar_example_builds_and_serves(new_site, images: Images, tmp_path) -> None:
+    # With Compose 1.29, internal.yaml would replace the whole network, including its subnet.
+    network = yaml.safe_load((ROOT / SIDECAR).read_text())["networks"]["default"]
+    internal = tmp_path / "internal.yaml"
+    internal.write_text(yaml.safe_dump({"networks": {"default": network | {"internal": True}}}))
+    with ComposeSite(new_site().name, images, (SIDECAR, str(internal))) as site:
         site.compose("up", "-d", "--build", timeout=BUILD_TIMEOUT)
         eventually(lambda: serves(site, "web-1", "web-2"), 60, "both web servers serve")
 

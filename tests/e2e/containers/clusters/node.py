@@ -84,9 +84,14 @@ class Node(DockerHost):
 
         The node's whole cgroup gets the CPU share of one process, so a daemon joins it only if it must.
         """
-        log = self.folder / f"{shlex.split(command)[0]}.log"
+        name = shlex.split(command)[0]
+        script = shlex.quote(f"echo $$ >{name}.pid; exec {command} </dev/null >{name}.log 2>&1")
         prefix = self.login if manages_cgroups else self._enter()
-        run([*prefix, "sh", "-ec", f"cd {self.folder}; setsid -f {command} </dev/null >{log} 2>&1"])
+        run([*prefix, "sh", "-ec", f"cd {self.folder}; setsid -f sh -c {script}"])
+
+    def kill(self, program: str) -> None:
+        """Kill the daemon that `start` has started with `program`."""
+        self.sh(f"kill -KILL $(cat {self.folder}/{program}.pid)")
 
     def build_pause_image(self) -> None:
         self.sh(f"""

@@ -52,7 +52,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        time.sleep(REPORT_TIME if self.path == "/report" else POST_TIME)
+        time.sleep(REPORT_TIME if self.path == "/report.json" else POST_TIME)
         self.do_GET()
 
 
