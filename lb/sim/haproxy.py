@@ -424,7 +424,9 @@ class SimulatedHAProxy:
             request.server = None  # retry the same server after a delay
             self._schedule.at(self._schedule.now + TURNAROUND, partial(self._dispatch, request, worker))
         else:
-            request.server = self._rng.choice(others)
+            # Round robin reaches every server before it returns to one.
+            untried = [server for server in others if server.address not in request.addresses]
+            request.server = self._rng.choice(untried or others)
             self._connect_to(request.server, request, worker)
 
     def _in_flight(self, backend: str) -> int:

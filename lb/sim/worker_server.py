@@ -88,6 +88,8 @@ class WorkerServer:
 
     def begin_maintenance(self) -> None:
         """Stop all requests and health checks."""
+        if self.is_up:
+            self.down_at = inf  # that outage is over, and no check can notice the next one
         self.is_disabled = self.is_drained = True
         self.is_up = self.is_unchecked = False
         self.streak = 0
