@@ -46,6 +46,8 @@ class PageDrains(Struct, frozen=True):
                 # Maintenance stops the health checks, so it begins only once something responds.
                 if health.is_up or key in self.closed:
                     closed.add(key)
+            elif cause is Cause.OPERATOR_DRAIN and backend not in with_replacement:
+                continue  # its health check must show whether it could take over as the last server
             elif cause in _PLANNED:
                 period = GRACE_PERIOD
                 if backend not in with_replacement:

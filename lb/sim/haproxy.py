@@ -132,6 +132,11 @@ class SimulatedWorker:
         """Return the backends that have a server in rotation."""
         return {each.name.backend for each in self.servers.values() if each.gets_requests}
 
+    def server_for(self, cookie: ServerKey) -> WorkerServer | None:
+        """Return the server that `cookie` names. A removed server is closed only once it is idle."""
+        busy = (each for each in self.removed if each.in_flight and each.line.key == cookie)
+        return self.servers.get(cookie) or next(busy, None)
+
     def table(self) -> dict[ServerName, WorkerServer]:
         """Return the servers that ``show stat`` lists."""
         self.removed = [server for server in self.removed if server.in_flight]
@@ -298,17 +303,21 @@ class SimulatedHAProxy:
             return
         names = {server.key: server.full_name for server in self._configured}
         unchanged = {key for key in self._disabled if key not in names or names[key] in states.undecided}
-        busy = {each.name for each in worker.servers.values() if each.in_flight and not each.is_disabled}
+        present = *worker.servers.values(), *worker.removed
+        busy = {each.name for each in present if each.in_flight and not each.is_disabled}
         if postponed := states.when_idle & busy:
             self._schedule.at(self._schedule.now + IDLE_POLL_INTERVAL, partial(self._want_again, states))
         maintenance = states.maintenance - postponed
         self._disabled = frozenset(key for key in names if names[key] in maintenance) | unchanged
         worker.absent = {name: server for name, server in worker.absent.items() if name in states.kept}
         serving = worker.serving_backends()
+        for server in present:
+            if server.name in maintenance and not server.is_disabled:
+                server.begin_maintenance()
         for key, server in worker.servers.items():
             if key in self._disabled and not server.is_disabled:
                 server.begin_maintenance()
-            elif server.is_disabled and key not in self._disabled:
+            elif server.is_disabled and key in names and key not in self._disabled:
                 self._end_maintenance(server, serving)
 
     def _want_again(self, states: WantedStates) -> None:
@@ -359,7 +368,7 @@ class SimulatedHAProxy:
         self._schedule.at(at, partial(self._check, worker, server, at))
 
     def _check(self, worker: SimulatedWorker, server: WorkerServer, at: float) -> None:
-        is_current = worker is self._worker and worker.servers.get(server.line.key) is server
+        is_current = worker is self._worker and worker.server_for(server.line.key) is server
         if not is_current or server.check_at != at:
             return
         server.note_state(at)
@@ -412,7 +421,7 @@ class SimulatedHAProxy:
             s for s in worker.servers.values() if s.name.backend == request.backend and s.gets_requests
         ]
         others = [server for server in in_rotation if server is not request.server]
-        sticky = worker.servers.get(request.cookie) if request.cookie and not request.tries else None
+        sticky = worker.server_for(request.cookie) if request.cookie and not request.tries else None
         if sticky is not None and sticky.is_up:
             request.server = sticky
             self._connect_to(sticky, request, worker)

@@ -114,6 +114,17 @@ def test_unverified_server_is_closed_once_something_responds_at_its_address():
         assert closed(balancer) == {"a"}
 
 
+def test_operators_drain_keeps_the_health_checks_while_no_other_server_stays():
+    balancer = Balancer(2, **PAGES)
+    balancer.show("a", DOWN)
+    PLANNED["operator drain"](balancer)
+    assert closed(balancer) == {"a"}
+    leave(balancer, "b")
+    assert not closed(balancer)
+    balancer.show("a", DRAINED)
+    assert balancer.decisions.last_servers == {("a", "web", "")}
+
+
 def test_ejected_server_keeps_its_health_checks():
     balancer = Balancer(**PAGES)
     balancer.exclude(Cause.EJECTED, "a")

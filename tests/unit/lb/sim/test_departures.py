@@ -17,11 +17,14 @@ from lb.sim.balancer import SimulatedBalancer
 from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.deploy_generator import generate_any
 from lb.sim.roles import BALANCER, COOKIE, WAIT_FOR_SERVER, Cookie, cast, cookie_of
+from lb.sim.routing import RIGHT_SERVICE
 from tests.unit.lb.sim import test_deploys
 from tests.unit.lb.sim.test_invariants import play
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 SEEDS = range(100)
+FOUND = (27, 274, 340, 661, 799, 1125, 1206, 2164, 2865, 3024, 3294)
+"""Seeds of the swarm that once showed a mistake of the policy or of the model."""
 
 
 def never_ask(monkeypatch):
@@ -49,6 +52,10 @@ def count_withdrawn_containers(monkeypatch):
     monkeypatch.setattr(SimulatedBalancer, "_is_withdrawn", lambda *_: False)
 
 
+def only_drain_removed_servers(monkeypatch):
+    monkeypatch.setattr("lb.policy.misrouting_servers.CLOSE_TIME", 0.0)
+
+
 def settings_of(scenario):
     """Return the kind of `scenario`, its cookie, and whether its requests wait."""
     tags = scenario.tags["n0"]
@@ -59,6 +66,12 @@ def test_swarm_combines_each_cookie_with_waiting_in_both_kinds_of_scenario():
     scenarios = [generate_any(seed, 64) for seed in SEEDS]
     assert len(set(map(settings_of, scenarios))) == 2 * len(Cookie) * 2
     assert all(read_scenario(each.text()) == each for each in scenarios)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("seed", FOUND)
+def test_seed_that_once_failed_passes(seed):
+    assert play(generate_any(seed, 64))[0] is None
 
 
 def test_scenario_without_the_cookie_tag_is_sticky_only_if_it_has_deploys():
@@ -102,6 +115,7 @@ def test_swarm_finds_a_planted_bug_within_100_seeds(plant, cookie, monkeypatch):
         ("confirmed-server-is-needed-again", trust_old_confirmations, AVAILABILITY),
         ("sticky-request-meets-two-dead-servers", demand_a_second_redispatch, AVAILABILITY),
         ("sticky-request-meets-a-dead-and-a-cut-off-server", demand_a_second_redispatch, AVAILABILITY),
+        ("cookie-names-a-replaced-container", only_drain_removed_servers, RIGHT_SERVICE),
         ("container-restarts-while-its-agent-leaves", count_withdrawn_containers, LAST_SERVER),
     ],
 )
