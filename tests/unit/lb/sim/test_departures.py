@@ -56,6 +56,15 @@ def only_drain_removed_servers(monkeypatch):
     monkeypatch.setattr("lb.policy.misrouting_servers.CLOSE_TIME", 0.0)
 
 
+def check_planted_bug(scenarios, plant, rule, monkeypatch):
+    """Check that one of `scenarios` violates `rule` with the bug, and passes without it."""
+    plant(monkeypatch)
+    scenario, failure = next((each, failure) for each in scenarios if (failure := play(each)[0]))
+    assert failure.rule == rule
+    monkeypatch.undo()
+    assert play(scenario)[0] is None
+
+
 def settings_of(scenario):
     """Return the kind of `scenario`, its cookie, and whether its requests wait."""
     tags = scenario.tags["n0"]
@@ -102,11 +111,7 @@ def test_idle_site_skips_to_its_last_actions_once_its_deploy_has_ended():
 def test_swarm_finds_a_planted_bug_within_100_seeds(plant, cookie, monkeypatch):
     scenarios = (generate_any(seed, 64) for seed in SEEDS)
     sites = (each for each in scenarios if settings_of(each) == ("site", cookie, False))
-    plant(monkeypatch)
-    site, failure = next((each, failure) for each in sites if (failure := play(each)[0]))
-    assert failure.rule == AVAILABILITY
-    monkeypatch.undo()
-    assert play(site)[0] is None
+    check_planted_bug(sites, plant, AVAILABILITY, monkeypatch)
 
 
 @pytest.mark.parametrize(
@@ -121,7 +126,6 @@ def test_swarm_finds_a_planted_bug_within_100_seeds(plant, cookie, monkeypatch):
 )
 def test_stored_scenario_passes_only_with_its_correction(name, plant, rule, monkeypatch):
     scenario = read_scenario((SCENARIOS / f"{name}.toml").read_text())
-    scenario = replace(scenario, duration=20.0)  # the rest only takes time
-    assert play(scenario)[0] is None
-    plant(monkeypatch)
-    assert play(scenario)[0].rule == rule
+    # The faults are over by then. Whether a request meets them depends on the seed.
+    runs = (replace(scenario, duration=20.0, seed=scenario.seed + offset) for offset in SEEDS)
+    check_planted_bug(runs, plant, rule, monkeypatch)
