@@ -47,6 +47,19 @@ def test_less_common_setting_is_as_safe(site, variant, departure):
     depart_and_return(Trial(site, Cell(cookie, departure), flags, lines))
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("cookie", [Cookie.PAGE, Cookie.STICKY])
+def test_cookies_do_not_keep_a_server_whose_address_a_new_member_has_taken(site, cookie):
+    trial = Trial(site, Cell(cookie, Departure.KILL))
+    with trial.load() as load:
+        trial.wait_until_host_serves(load, "POST")
+        trial.host.kill_daemon()
+        site.add_host("successor", application=None, address=trial.host.address)
+        trial.wait_for_state(None)
+        trial.wait_until_host_serves(load)  # the same application, through the new member's server
+    assert not load.failures, str(load)
+
+
 def depart_and_return(trial):
     with trial.load() as load:
         trial.wait_until_host_serves(load, "POST")
