@@ -454,3 +454,21 @@ def test_earlier_departure_is_notable_only_with_a_hold_as_a_balancer_or_after_it
     assert list(roster.notable) == list(roster.members)
     roster.reap(1e6)
     assert list(roster.notable) == ["n1"]
+
+
+@pytest.mark.parametrize("status", [LEFT, FAILED])
+@pytest.mark.parametrize(
+    ("intents", "expected"),
+    [("join leave", LEAVING), ("leave", ALIVE), ("join", ALIVE), ("join leave join", ALIVE)],
+)
+def test_member_that_leaves_again_before_its_return_is_accepted_returns_as_leaving(status, intents, expected):
+    harness = Harness(SerfConfig(swim=SwimConfig.lan()))
+    harness.put("n1", status)
+    roster, member = harness.roster, harness.roster.members["n1"]
+    for ltime, kind in enumerate(intents.split(), start=10):
+        if kind == "join":
+            roster.join_intent(JoinIntent(ltime, "n1"), 0.0)
+        else:
+            roster.leave_intent(LeaveIntent(ltime, "n1"), 0.0)
+    roster.joined(member.alive, 1.0)
+    assert member.status is expected
