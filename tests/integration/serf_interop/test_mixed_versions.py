@@ -71,5 +71,10 @@ def test_serf_and_the_last_release_rejoin_after_swim_has_forgotten_their_leave(c
         assert agent.wait(GOSSIP) == 0
     time.sleep(SwimConfig.local().gossip_to_the_dead + 5)  # no command shows SWIM's own table
 
-    new = [cluster.start(each.program, each.name, *returning[each.name], host=each.host) for each in old]
+    # From a snapshot, Serf sends a join intent only if its contact lists it as left. A restarted Serf agent
+    # does not, and would then show that member as leaving for ever.
+    new = []
+    for each in sorted(old, key=lambda agent: agent.name != "serf-snapshot"):
+        new.append(cluster.start(each.program, each.name, *returning[each.name], host=each.host))
+        eventually(lambda: seed.members()[new[-1].name].status == "alive", what=f"the return of {each.name}")
     eventually(lambda: agree([seed, witness, *new]), 90, "all members to be alive again")

@@ -66,6 +66,8 @@ def _from_manual():
     for page in sorted(DOCS.rglob("*.md")):
         examples = re.findall(r"```toml\n(.*?)```", page.read_text(), re.DOTALL)
         for number, example in enumerate(each for each in examples if "lines = " in each):
+            if re.search(r'"(server|default-server ssl) ', example):
+                continue  # it needs a server that this site does not have
             with_test_clients = example.replace("192.0.2.0/24", "192.0.2.0/24 127.0.0.0/8")
             lb = tomllib.loads(textwrap.dedent(with_test_clients))["lb"]
             general = lb.get("haproxy", {})
