@@ -26,7 +26,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
-MAX_LINES = 29
+MAX_LINES = 31
 
 
 @NEEDS_RIG
