@@ -25,7 +25,7 @@ class AbsentServers:
     def note_step(self, step: PlanStep, now: float) -> None:
         """Record the servers that `step` removes, and forget those whose address or name it reuses."""
         changes = step.decision.changes
-        failed = {(c.member, c.backend, c.instance) for c in changes if c.reason is Reason.FAILED}
+        failed = {change.key for change in changes if change.reason is Reason.FAILED}
         for server in step.before.without(step.after):
             self._removed_at.pop(server, None)
             if server.key in failed:
