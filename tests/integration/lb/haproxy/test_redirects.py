@@ -6,7 +6,7 @@ from http.client import HTTPSConnection
 
 import pytest
 
-from tests.e2e.https.manual import HAPROXY, blocks
+from tests.e2e.https.manual import blocks
 from tests.integration.lb.haproxy.configured_site import WAITING_AND_STICKY, ConfiguredSite
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import TIMEOUT
@@ -42,7 +42,8 @@ LOCATIONS = {
 def test_the_most_specific_route_redirects_in_one_hop(site, level):
     socket_line = f'[lb.haproxy]\nglobal_lines = ["stats socket {site.directory}/s level {level}"]'
     https = site.https("example.com", "www.example.com") | {"HTTPS_REDIRECT_PORT": "443"}
-    site.start(blocks(HAPROXY, "Redirect a host")[0] + ROUTES + socket_line, **https, **WAITING_AND_STICKY)
+    (redirect,) = blocks("howto/routes.md", "Redirect a host")
+    site.start(redirect + ROUTES + socket_line, **https, **WAITING_AND_STICKY)
     found = {(host, target): site.get(target, host=host).getheader("Location") for host, target in LOCATIONS}
     assert found == LOCATIONS
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
