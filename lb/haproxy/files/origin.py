@@ -14,12 +14,13 @@ from lb.haproxy.files.config_file import ConfigFile
 
 
 class FileOrigin(Enum):
-    """The origin of the current file."""
+    """The origin of the file as it was found. The values are released log texts, worded after any repair."""
 
     NOWHERE = "there is none"
     OURS = "this program wrote it"
-    REPAIRED = "it was damaged; the last known good one was restored"
-    EDITED = "this program wrote it, and somebody changed it"
+    REPAIRABLE = "it was damaged; the last known good one was restored"
+    REPAIRED = REPAIRABLE  # the former name
+    EDITED = "this program wrote it, and somebody changed it"  # and no good file can replace it
     SHARED = "somebody else wrote it, and this program the marked lines"
     FOREIGN = "somebody else wrote it"
 
@@ -47,14 +48,16 @@ class FileOnDisk(Struct, frozen=True):
         A file with a digest line counts as generated, even if it was edited afterwards. A truncated copy of
         the last known good file also counts as generated.
         """
-        content, good = self.content, self.good
-        if content is not None and is_unedited_generated(content):
+        content, good = self.content, self.good or b""
+        can_repair = is_unedited_generated(good)
+        if content is None:
+            return FileOrigin.REPAIRABLE if can_repair else FileOrigin.NOWHERE
+        if is_unedited_generated(content):
             return FileOrigin.OURS
-        has_good = good is not None and is_unedited_generated(good)
-        if content is None or (has_good and good is not None and good.startswith(content)):
-            return FileOrigin.REPAIRED if has_good else FileOrigin.NOWHERE
+        if can_repair and good.startswith(content):
+            return FileOrigin.REPAIRABLE
         if count_digests(content):
-            return FileOrigin.REPAIRED if has_good else FileOrigin.EDITED
+            return FileOrigin.REPAIRABLE if can_repair else FileOrigin.EDITED
         return FileOrigin.SHARED if has_managed_block(content) else FileOrigin.FOREIGN
 
     @property
@@ -75,18 +78,14 @@ class FileOnDisk(Struct, frozen=True):
     @property
     def is_repairable(self) -> bool:
         """Whether the file is damaged or missing, and the last known good file can replace it."""
-        return self.origin is FileOrigin.REPAIRED
+        return self.origin is FileOrigin.REPAIRABLE
 
     @property
     def left(self) -> bytes | None:
         """The content that the previous run left. None if it is unknown, so that any line may be an edit."""
-        match self.origin:
-            case FileOrigin.REPAIRED:
-                return self.good
-            case FileOrigin.EDITED:
-                return None
-            case _:
-                return self.content
+        if self.is_repairable:
+            return self.good
+        return None if self.origin is FileOrigin.EDITED else self.content
 
     @property
     def server_source(self) -> bytes | None:
@@ -95,16 +94,11 @@ class FileOnDisk(Struct, frozen=True):
         The last known good file is preferred. HAProxy is known to have its servers, whereas haproxy.cfg may
         be written later than a runtime update.
         """
-        match self.origin:
-            case FileOrigin.REPAIRED:
-                return self.good
-            case FileOrigin.OURS | FileOrigin.EDITED | FileOrigin.SHARED:
-                is_good_managed = self.good is not None and (
-                    is_unedited_generated(self.good) or has_managed_block(self.good)
-                )
-                return self.good if is_good_managed else self.content
-            case _:
-                return None
+        if self.origin in (FileOrigin.NOWHERE, FileOrigin.FOREIGN):
+            return None
+        good = self.good or b""
+        is_good_managed = is_unedited_generated(good) or has_managed_block(good)
+        return good if is_good_managed else self.content
 
 
 def read_from_disk(file: ConfigFile) -> FileOnDisk:

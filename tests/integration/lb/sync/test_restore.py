@@ -49,7 +49,7 @@ def test_missing_file_restores_no_servers(tmp_path: Path) -> None:
 def test_last_known_good_file_is_used_for_a_damaged_or_missing_file(
     tmp_path: Path, damaged: bytes | None
 ) -> None:
-    assert left(tmp_path, damaged, CONTENT) == RestoredServers(FileOrigin.REPAIRED, CLAIMS)
+    assert left(tmp_path, damaged, CONTENT) == RestoredServers(FileOrigin.REPAIRABLE, CLAIMS)
 
 
 def test_servers_added_at_runtime_before_the_file_was_written_are_restored(tmp_path: Path) -> None:

@@ -13,12 +13,12 @@ FOREIGN = ORDINARY.encode()
 CASES = {
     # name: (haproxy.cfg, the last good file, the origin, what the last run left, where its servers are)
     "first start": (None, None, FileOrigin.NOWHERE, None, None),
-    "deleted": (None, GOOD, FileOrigin.REPAIRED, GOOD, GOOD),
+    "deleted": (None, GOOD, FileOrigin.REPAIRABLE, GOOD, GOOD),
     "deleted by its user": (None, SHARED_GOOD, FileOrigin.NOWHERE, None, None),
-    "truncated": (TRUNCATED, GOOD, FileOrigin.REPAIRED, GOOD, GOOD),
+    "truncated": (TRUNCATED, GOOD, FileOrigin.REPAIRABLE, GOOD, GOOD),
     "generated": (OURS, GOOD, FileOrigin.OURS, OURS, GOOD),
     "taken over": (OURS, FOREIGN, FileOrigin.OURS, OURS, OURS),
-    "edited": (EDITED, GOOD, FileOrigin.REPAIRED, GOOD, GOOD),
+    "edited": (EDITED, GOOD, FileOrigin.REPAIRABLE, GOOD, GOOD),
     "edited without a good file": (EDITED, None, FileOrigin.EDITED, None, EDITED),
     "managed blocks": (SHARED, SHARED_GOOD, FileOrigin.SHARED, SHARED, SHARED_GOOD),
     "hand-written": (FOREIGN, GOOD, FileOrigin.FOREIGN, FOREIGN, None),
