@@ -47,10 +47,9 @@ _IS_CACHEABLE = (
     "{ status 200 203 204 206 300 301 404 405 410 414 501 } { res.hdr(cache-control) -m sub max public } "
     "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
 )
-_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
-_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
-_HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"
-_CANCELLED_OPTIONS = {"ssl": "no-ssl", "check": "no-check", "agent-check": "no-agent-check"}
+_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass, on its way to the listener
+_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"  # without a server, it is the next wait's first pass
+_HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
 
 
 class Waiting(Struct, frozen=True):
@@ -190,30 +189,39 @@ def _wait_in_backend(proxy: Proxy, milliseconds: int, limits_rule: str, blocker:
 
 
 def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
-    inherited = (_CANCELLED_OPTIONS.get(keyword) for keyword in sorted(proxy.server_keywords()))
-    server = (
-        f"server {WAIT_NAME} {listener.socket} id {SERVER_ID} backup weight 1 non-stick",
-        *filter(None, inherited),
-        f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0",
-        "send-proxy-v2 proxy-v2-options unique-id",
-        *(["proto h2"] if ("proto", "h2") in pairwise(proxy.default_options) else ()),
-    )
-    lines = (
-        f"# wait_for_server: a backup server leads to {WAIT_NAME}. Its huge maxconn shows its use.",
-        *_options(proxy),
-        " ".join(server),
-        "# Prepare a request that will wait. Its second pass skips all later request rules.",
-        *_request_rules(proxy, listener),
-        *_forwardfor_rules(proxy),
-        f"http-request allow if {_SECOND_PASS}",
-        "# Give a request that has waited the same response as any other request.",
+    """Return the lines for both passes. They share one section, so conditions select each pass's rules."""
+    second_pass_request = (*_forwardfor_rules(proxy), f"http-request allow if {_SECOND_PASS}")
+    # The response travels back through the second pass, and then through the first.
+    second_pass_response = (f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",)
+    first_pass_errors = (
         f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {_HAS_WAITED}",
         *(f"http-response deny deny_status {n} if {{ var(txn.lb_error) -m str {n} }}" for n in _ERRORS),
-        f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",
-        *_cookie_rules(proxy),
-        *_response_rules(proxy),
+    )
+    lines = (
+        f"# wait_for_server: a backup server leads to {WAIT_NAME}.",
+        "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable.",
+        *_options(proxy),
+        _backup_server(proxy, listener.socket),
+        "# Prepare a request that will wait. Its second pass skips all later request rules.",
+        *_first_pass_request(proxy, listener),
+        *second_pass_request,
+        "# Give a request that has waited the same response as any other request.",
+        *first_pass_errors,
+        *second_pass_response,
+        *_first_pass_cookie(proxy),
+        *_skip_response_rules_in_one_pass(proxy),
     )
     return Waiting(lines, tuple(_listener_lines(proxy, listener)))
+
+
+def _backup_server(proxy: Proxy, socket: str) -> str:
+    words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
+    words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
+    words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
+    words.append("send-proxy-v2 proxy-v2-options unique-id")
+    if ("proto", "h2") in pairwise(proxy.default_options):
+        words.append("proto h2")
+    return " ".join(words)
 
 
 def _options(proxy: Proxy) -> Iterator[str]:
@@ -222,7 +230,7 @@ def _options(proxy: Proxy) -> Iterator[str]:
         yield "option abortonclose"
 
 
-def _request_rules(proxy: Proxy, listener: _Listener) -> Iterator[str]:
+def _first_pass_request(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     """Yield the rules that prepare a request for the listener, if the backend has no other server."""
     yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
     # In a ``listen`` section, these rules would also apply to the requests for other backends.
@@ -231,7 +239,7 @@ def _request_rules(proxy: Proxy, listener: _Listener) -> Iterator[str]:
         if (timeout := proxy.find("timeout", "server")) and seconds_of(timeout.words[-1]) != 0:
             with_wait = f"be_server_timeout,add({listener.milliseconds})"
             yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
-    yield NO_SERVER_RULE
+    yield NO_SERVER_RULE  # also ends a second pass whose wait was in vain
     cookie = cookie_name(proxy)
     if proxy.find("use-server", f"%[req.cook({cookie})]"):  # a client must not name the backup server
         is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
@@ -291,7 +299,7 @@ def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
 
 
-def _cookie_rules(proxy: Proxy) -> Iterator[str]:
+def _first_pass_cookie(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert.
 
     Unless the first pass ignores persistence, it expires that cookie, because the backup server has none.
@@ -317,7 +325,7 @@ def _cookie_rules(proxy: Proxy) -> Iterator[str]:
             yield f"{add} Cache-Control private if {has_cookie} {_IS_CACHEABLE}"
 
 
-def _response_rules(proxy: Proxy) -> Iterator[str]:
+def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that skip the operator's response rules in the pass that lacks their values."""
     for keyword in RESPONSE_RULES:
         if proxy.find(keyword) is not None:

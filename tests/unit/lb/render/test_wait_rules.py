@@ -11,7 +11,8 @@ from lb.haproxy.config.wait_for_server import loads_script, state_fetches, waits
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.lint import waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
-from lb.haproxy.render.renderer import Frontend, RenderConfig, Renderer, default_template
+from lb.haproxy.render.render_config import Frontend, RenderConfig
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.sync.restore import listed_registrations
 from lb.policy.plan import Backend, Plan, PlanConfig
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
@@ -294,3 +295,10 @@ def test_tcp_backend_in_the_operators_file_is_rejected():
 def test_template_without_the_rules_is_rejected():
     with pytest.raises(ConfigError, match="wait_for_server"):
         Renderer(WAITING, default_template().replace("backend.rules", "()"))
+
+
+def test_backup_server_cancels_inherited_tls_and_checks_but_keeps_http2():
+    content = with_lines("default-server ssl check agent-check proto h2").render(plan("a"))
+    (server,) = re.findall(r"server lb:wait .*", content.decode())
+    assert " no-agent-check no-check no-ssl " in server
+    assert server.endswith(" proto h2")
