@@ -81,11 +81,8 @@ def extract_managed_lines(content: bytes) -> bytes:
     for text, is_managed in _classify_lines(content):
         words = _words(text)
         if words and words[0] in SECTIONS:
-            kept.append(
-                " ".join(
-                    ("backend" if words[0] in BACKEND_SECTIONS else words[0], *map(unquoted, words[1:2]))
-                )
-            )
+            keyword = "backend" if words[0] in BACKEND_SECTIONS else words[0]
+            kept.append(" ".join((keyword, *map(unquoted, words[1:2]))))
         elif words and is_managed:
             kept.append(text.decode("utf-8", "replace").rstrip("\n"))
     return "".join(f"{line}\n" for line in kept).encode()

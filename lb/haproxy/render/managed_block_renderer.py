@@ -51,20 +51,6 @@ class ManagedBlockRenderer:
         ConfigError: one of `backends` is missing, or the operator's lines conflict with the managed lines.
     """
 
-    __slots__ = (
-        "_above",
-        "_global",
-        "_has_weights",
-        "_state",
-        "_variable",
-        "_waiting",
-        "base",
-        "file",
-        "protections",
-        "proxies",
-        "servers",
-    )
-
     def __init__(
         self,
         content: bytes,
@@ -213,14 +199,10 @@ def _global_part(
 ) -> tuple[InsertionPoint, tuple[str, ...]]:
     """Return where to add lines to ``global``, and which. `admin_socket` is "" if no socket is needed."""
     point = file.global_insertion_point()
-    has_socket = not admin_socket or _has_socket(file, admin_socket, variables)
-    lines: tuple[str, ...] = () if has_socket else (_socket_line(admin_socket),)
-    lines = (*lines, *missing_global_lines(file))
+    lines = missing_global_lines(file)
+    if admin_socket and not _has_socket(file, admin_socket, variables):
+        lines = (f"stats socket {admin_socket} mode 660 level admin expose-fd listeners", *lines)
     return (file.top(), ("global", *lines)) if point is None else (point, lines)
-
-
-def _socket_line(path: str) -> str:
-    return f"stats socket {path} mode 660 level admin expose-fd listeners"
 
 
 def _has_socket(file: UserConfig, path: str, variables: Variables | None) -> bool:

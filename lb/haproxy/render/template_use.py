@@ -1,59 +1,76 @@
 """Finds the settings that a custom template ignores. No I/O.
 
 A template's text proves nothing, because a loop may be commented out. So the template is rendered with
-another value of a variable. The template uses a list if the lines that HAProxy reads then differ. It need
-only read a single value, because that value may equal the template's own default.
+another value of a variable. The template uses a list if the lines that HAProxy reads then differ. A single
+value may equal the template's own default, so it is replaced by a `_Tripwire`, which detects any reading.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, NoReturn
 
 from gossip.errors import ConfigError
 from lb.haproxy.config.parser import BACKEND_SECTIONS, split_words
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.routes import has_redirects
+from lb.haproxy.render.routes import NO_ROUTE, has_redirects, is_url
 from lb.haproxy.render.table_key import Key, changed_keys_of, keys_of
+from lb.policy.plan import Backend, Plan, Server
 
 OLD_CHECK_INTERVAL = "500ms"
 """The fixed interval in the templates of earlier releases, which print no `health_check_interval`."""
 _SEE_EXAMPLE = "in your template (see 'gossip-lb template' for an example)"
+_LOOKUP = ("route_lookup", "route_table")
 
 Variables = Mapping[str, Any]
-_Lines = dict[str, list[tuple[str, ...]]]
-"""The words of each line, by the name of the last backend section above that line."""
+
+
+def sample_plan(config: RenderConfig, backends: Iterable[str]) -> Plan:
+    """Return a plan with one server in each of `backends`, and in each backend that the settings name."""
+    names = {*backends, *config.backend}
+    names.update(frontend.backend for frontend in config.frontends)
+    names.update(route.backend for route in config.routes if not is_url(route.backend))
+    names.discard(NO_ROUTE)
+    if not names:
+        names.add("web")
+    servers = (Server("sample", "sample", name, "10.0.0.1", 80, 1, 1) for name in sorted(names))
+    return Plan(tuple(Backend(server.backend, (server,)) for server in servers))
 
 
 class TemplateUse:
-    """Tells which of the `variables` affect the output of `render`, which may raise `ConfigError`."""
+    """Tells which `variables` the template `text` uses. Raises `ConfigError` if `render` fails with them."""
 
-    def __init__(self, render: Callable[[Variables], str], variables: Variables) -> None:
-        self._render, self._variables = render, variables
+    def __init__(self, text: str, render: Callable[[Variables], str], variables: Variables) -> None:
+        self.text, self._render, self._variables = text, render, variables
         self._usual = self._lines(variables)
-        self._changed: dict[str, _Lines | None] = {}
+        self._tripped: set[str] = set()  # the variables whose other value has failed the rendering
+        self._changed_sections: dict[str, set[str]] = {}  # for the other variables that were tried
 
     def uses(self, variable: str, backend: str | None = None) -> bool:
         """Return whether `variable`, such as ``backend.lines``, affects the file, or a `backend` section."""
-        if variable not in self._changed:
-            self._changed[variable] = self._lines(_with_other_value(self._variables, variable))
-        usual, changed = self._usual, self._changed[variable]
-        if usual is None:  # the real rendering reports the error, if it has one too
+        if variable not in self._tripped and variable not in self._changed_sections:
+            self._try_other_value(variable)
+        if variable in self._tripped:
             return True
-        if changed is None:
-            return True
-        return usual != changed if backend is None else usual.get(backend) != changed.get(backend)
+        changed = self._changed_sections[variable]
+        return bool(changed) if backend is None else backend in changed
 
     def uses_key(self, key: Key, variable: str, backend: str | None = None) -> bool:
         """Return whether the template prints the value of `key`, or the lines that gossip-lb makes of it."""
         return any(self.uses(name, backend) for name in (key.printed_by, variable) if name)
 
-    def _lines(self, variables: Variables) -> _Lines | None:
+    def _try_other_value(self, variable: str) -> None:
         try:
-            text = self._render(variables)
-        except ConfigError:
-            return None
-        lines: _Lines = {}
+            other = self._lines(_with_other_value(self._variables, variable))
+        except ConfigError:  # the usual value renders, so the template must have read the other value
+            self._tripped.add(variable)
+        else:
+            names = {*self._usual, *other}
+            self._changed_sections[variable] = {n for n in names if self._usual.get(n) != other.get(n)}
+
+    def _lines(self, variables: Variables) -> dict[str, list[tuple[str, ...]]]:
+        """Return the words of each rendered line, by the name of the last backend section above that line."""
+        lines: dict[str, list[tuple[str, ...]]] = {}
         backend = ""
-        for words in filter(None, map(split_words, text.splitlines())):
+        for words in filter(None, map(split_words, self._render(variables).splitlines())):
             if words[0] in BACKEND_SECTIONS:
                 backend = "".join(words[1:2])
             lines.setdefault(backend, []).append(words)
@@ -79,7 +96,7 @@ def _with_other_value(variables: Variables, variable: str) -> Variables:
             return changed(variables)
 
 
-class _Unreadable:
+class _Tripwire:
     """A value that fails the rendering if the template prints, tests or compares it."""
 
     def _fail(self, *_: object) -> NoReturn:
@@ -93,49 +110,50 @@ def _other_value(value: object) -> object:
         return {} if value else {"x": "x"}
     if isinstance(value, list | tuple):
         return () if value else ("x",)
-    return _Unreadable()
+    return _Tripwire()
 
 
-def check_support(config: RenderConfig, template: TemplateUse, text: str) -> list[str]:
-    """Return the settings that must take effect, but whose lines the operator has disabled in `text`.
-
-    Raises:
-        ConfigError: the template ignores a password, or does not even mention a setting's variable.
-    """
-    disabled = []
-    if config.routes:
-        lookup = ("route_lookup", "route_table")
-        needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
-        needed = lookup if needs_lookup else ("config.routes",)
-        if not all(map(template.uses, needed)):
-            is_mentioned = all(name in text for name in needed) or all(name in text for name in lookup)
-            if not is_mentioned:
-                raise ConfigError(
-                    f"routes have no effect on the template: use {' and '.join(lookup)} {_SEE_EXAMPLE}, "
-                    "or remove the routes"
-                )
-            disabled.append("[lb.routes]")
+def check_support(config: RenderConfig, template: TemplateUse) -> None:
+    """Raise `ConfigError` if `template` ignores a password, or does not even mention an essential setting."""
+    needed = _route_variables(config, template)
+    is_mentioned = all(n in template.text for n in needed) or all(n in template.text for n in _LOOKUP)
+    if not is_mentioned and not all(map(template.uses, needed)):
+        advice = f"use {' and '.join(_LOOKUP)} {_SEE_EXAMPLE}, or remove the routes"
+        raise ConfigError(f"routes have no effect on the template: {advice}")
     for setting, key, variable, backend in _essential_settings(config):
-        if template.uses_key(key, variable, backend):
-            continue
         printed_by = key.printed_by or variable
-        is_mentioned = printed_by in text or variable in text
-        if key.is_secret or not is_mentioned:
-            raise ConfigError(
-                f"{setting} has no effect on the template: use {printed_by} {_SEE_EXAMPLE}, "
-                "or remove the setting"
-            )
-        disabled.append(setting)
-    return disabled
+        is_mentioned = printed_by in template.text or variable in template.text
+        if is_mentioned and not key.is_secret:
+            continue  # the operator may disable its lines, which `unused_keys` reports
+        if not template.uses_key(key, variable, backend):
+            advice = f"use {printed_by} {_SEE_EXAMPLE}, or remove the setting"
+            raise ConfigError(f"{setting} has no effect on the template: {advice}")
 
 
 def unused_keys(config: RenderConfig, template: TemplateUse) -> list[str]:
-    """Return the general settings that the operator has written, and that the `template` ignores."""
+    """Return the settings that the operator has written, and that the `template` ignores."""
+    unused = []
+    if not all(map(template.uses, _route_variables(config, template))):
+        unused.append("[lb.routes]")
+    for setting, key, variable, backend in _essential_settings(config):
+        if not template.uses_key(key, variable, backend):
+            unused.append(setting)
     names = list(config.written_keys)
     names += [name for name in ("health_check", "stats_auth") if getattr(config, name)]
     keys = keys_of(RenderConfig)
-    unused = (name for name in dict.fromkeys(names) if not template.uses_key(keys[name], f"config.{name}"))
-    return [name for name in unused if not template.uses(f"backend.{name}")]
+    for name in names:
+        is_used = template.uses_key(keys[name], f"config.{name}") or template.uses(f"backend.{name}")
+        if not is_used:
+            unused.append(name)
+    return list(dict.fromkeys(unused))
+
+
+def _route_variables(config: RenderConfig, template: TemplateUse) -> tuple[str, ...]:
+    """Return the variables that `template` must use for the routes to take effect."""
+    if not config.routes:
+        return ()
+    needs_lookup = has_redirects(config.routes) or template.uses("route_lookup")
+    return _LOOKUP if needs_lookup else ("config.routes",)
 
 
 def _essential_settings(config: RenderConfig) -> Iterator[tuple[str, Key, str, str | None]]:
