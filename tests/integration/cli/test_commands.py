@@ -22,6 +22,7 @@ from gossip.ipc.bodies import (
     TagChange,
 )
 from gossip.ipc.protocol import AUTH_REFUSED, AUTHENTICATION_REQUIRED, encode_record, encode_response
+from gossip.ipc.query_bodies import KeyReport
 from tests.integration.cli.commands_harness import member
 from tests.integration.ipc.scripted_agent import (
     GARBAGE,
@@ -139,6 +140,12 @@ def test_unknown_status_gets_a_warning_with_the_real_ones(status, warns, agent, 
 def test_json_flag_gets_a_hint(command, has_json, capsys):
     assert run([command, "--json"]) == 2
     assert ("use --format json" in capsys.readouterr().err) == has_json
+
+
+def test_each_key_is_listed_with_its_share_of_the_members(agent, capsys, monkeypatch):
+    monkeypatch.setitem(BODIES, "list-keys", KeyReport({}, {"old": 4, "new": 2}, num_nodes=5, num_resp=5))
+    assert run(["keys", "--list"]) == 0
+    assert capsys.readouterr().out.endswith("new  [2/5]\nold  [4/5]\n")
 
 
 def test_role_is_a_deprecated_filter_of_the_tag(agent, asked, capsys):

@@ -79,6 +79,15 @@ def test_failure_without_a_prior_suspicion_is_reported_as_such():
     )
 
 
+def test_json_has_each_duration_in_seconds_and_each_count():
+    evidence = SUSPECTED._replace(probe=PROBE._replace(duration=1500, health=5))
+    (event,) = as_json(Explanation(now=T0 + 60_000, entries=(entry("suspected", 250, evidence),)))["events"]
+    assert (event["seconds_ago"], event["incarnation"]) == (59.75, 3)
+    figures = {"timeout": 24, "shortest_timeout": 4, "confirmations_that_count": 2, "local_health": 1}
+    assert event["evidence"].items() >= figures.items()
+    assert event["evidence"]["probe"].items() >= {"deadline_after": 1.5, "local_health": 5}.items()
+
+
 def test_headline_shows_the_current_status():
     assert (
         told(status="alive", is_suspect=True, forgotten=2)[0] == "n9 is alive but suspected, according to n1."

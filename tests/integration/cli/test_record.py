@@ -3,11 +3,7 @@
 import json
 import os
 import re
-import socket
 import stat
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -25,6 +21,7 @@ from gossip.errors import GossipError
 from gossip.recording.framing import pack_row
 from gossip.recording.recording import decode_recording, encode_recording
 from gossip.wire.codec import encode
+from tests.integration.cli.commands_harness import control, http
 from tests.support.paths import ROOT
 from tests.unit.recording.harness import START, Recorded
 from tests.unit.serf.harness import address_of, alive
@@ -58,30 +55,6 @@ def file(tmp_path: Path, data: bytes) -> Path:
     path = tmp_path / "x.recording"
     path.write_bytes(data)
     return path
-
-
-@contextmanager
-def control(path: Path, answer: bytes) -> Iterator[list[bytes]]:
-    """Respond to one client on the Unix socket `path`, and record its request."""
-    asked: list[bytes] = []
-    with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(path))
-        listener.listen()
-
-        def serve() -> None:
-            client, _ = listener.accept()
-            with client:
-                asked.append(client.recv(65536))
-                client.sendall(answer)
-
-        thread = threading.Thread(target=serve, daemon=True)
-        thread.start()
-        yield asked
-        thread.join(10)
-
-
-def http(body: bytes, status: str = "200 OK") -> bytes:
-    return f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
 
 
 # --- gossip record dump ---------------------------------------------------------------------------------
@@ -256,6 +229,23 @@ def test_show_filters_by_member(file, capsys):
     assert "receives 2 messages" in call
     assert events[0].strip() == "sees n1 alive"
     assert not any("evil" in event or "deploy" in event for event in events)
+
+
+def test_until_applies_together_with_a_member_filter(file, capsys):
+    whole = said(capsys, "show", "--member=n1", str(file)).splitlines()
+    assert len(whole) > 3
+    assert said(capsys, "show", "--member=n1", "--until=0", str(file)).splitlines() == whole[:3]
+
+
+@pytest.mark.parametrize("output_format", ["text", "json"])
+def test_until_and_start_apply_to_the_members_in_each_format(output_format, file, capsys):
+    def statuses(*flags):
+        shown = said(capsys, "members", f"--format={output_format}", *flags, str(file))
+        return re.findall("alive|failed", shown)
+
+    assert "failed" in statuses()
+    assert statuses("--until=0") == ["alive"] * 3
+    assert statuses("--start") == statuses("--start", "--until=5") == ["alive"]
 
 
 def test_the_members_are_shown_as_they_were_at_any_time(file, capsys):

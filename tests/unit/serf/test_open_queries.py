@@ -19,8 +19,8 @@ def opened(alive=10):
     return open_queries, effects
 
 
-def response(origin, *, ack=False, payload=None, number=1):
-    return QueryResponse(3, number, origin, WANTS_ACK if ack else 0, payload)
+def response(origin, *, ack=False, payload=None, ltime=3, number=1):
+    return QueryResponse(ltime, number, origin, WANTS_ACK if ack else 0, payload)
 
 
 @pytest.mark.parametrize(("alive", "seconds"), [(1, 3.2), (9, 3.2), (10, 6.4), (99, 6.4), (100, 9.6)])
@@ -44,9 +44,10 @@ def test_members_that_join_while_a_query_runs_may_answer_up_to_a_limit():
     assert len(effects) == MAX_EXTRA_REPLIES + 2
 
 
-def test_response_to_an_unknown_query_is_counted_as_late():
+@pytest.mark.parametrize(("ltime", "number"), [(3, 2), (4, 1)])
+def test_response_to_an_unknown_query_is_counted_as_late(ltime, number):
     open_queries, effects = opened()
-    open_queries.receive(response("n1", number=2))
+    open_queries.receive(response("n1", ltime=ltime, number=number))
     assert (open_queries.late, effects) == (1, [])
 
 

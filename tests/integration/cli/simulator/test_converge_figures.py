@@ -1,0 +1,67 @@
+"""Each figure of ``sim converge`` has a known value, for samples in which all figures differ."""
+
+from xml.etree.ElementTree import fromstring
+
+import pytest
+
+from gossip.cli.simulator.converge_plot import HEIGHT, WIDTH, plot
+from gossip.cli.simulator.converge_summary import as_json, caption, summarise, table, time_text
+from gossip.sim.experiment import Event, Sample, Setup
+
+SAMPLES = [
+    sample
+    for event in Event
+    for sample in (
+        Sample(event, half=0.1, all=0.5, false_failures=1, traffic=100, swap=1.0, swaps=2),
+        Sample(event, half=1.9, all=4.0, false_failures=4, traffic=900, swap=9.0, swaps=6),
+        Sample(event, half=0.3, all=1.0, false_failures=2, traffic=200, swap=2.0, swaps=3),
+        Sample(event, half=0.5, all=2.0, false_failures=0, traffic=301.4, swap=4.0, swaps=1),
+    )
+]
+
+
+def test_json_has_medians_maxima_and_totals():
+    assert as_json(next(summarise(8, SAMPLES))) == {
+        "members": 8,
+        "event": "join",
+        "samples": 4,
+        "timed_out": 0,
+        "half_median": 0.4,
+        "all_median": 1.5,
+        "all_worst": 4.0,
+        "false_failures": 7,
+        "udp_bytes_per_second": 251,
+        "swap_median": 3.0,
+        "swap_worst": 9.0,
+        "swaps": 12,
+    }
+
+
+def test_table_has_each_figure_under_its_title():
+    assert table([next(summarise(8, SAMPLES))]).splitlines()[:2] == [
+        "members  event  half    all    worst  swap  swaps  timed out  false failures  UDP B/s",
+        "8        join   400 ms  1.5 s  4 s    3 s   12     0 of 4     7               251",
+    ]
+
+
+def test_caption_has_percent_and_milliseconds():
+    setup = Setup("wan", loss=0.05, latency=0.02, seed=7)
+    assert caption(setup, 3) == "Simulated: profile wan, loss 5%, latency 20 ms, seed 7, runs per size: 3"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "text"), [(0.00024, "0.2 ms"), (0.998, "998 ms"), (0.9999, "1 s"), (12.34, "12.3 s")]
+)
+def test_time_is_rounded_in_its_unit(seconds, text):
+    assert time_text(seconds) == text
+
+
+def test_points_of_the_plot_match_its_axes():
+    summaries = [each for size in (4, 16, 64) for each in summarise(size, SAMPLES)]
+    panel = fromstring(plot("", summaries)).find("{*}g")
+    ticks = sorted(panel.findall("{*}text[@text-anchor='end']"), key=lambda tick: float(tick.get("y")))
+    assert [tick.text for tick in ticks] == ["4 s", "3 s", "2 s", "1 s", "0"]
+    points = panel.findall("{*}circle")
+    assert [float(point.get("cx")) for point in points] == [0, WIDTH / 2, WIDTH] * 4
+    seconds = [4 - 4 * float(point.get("cy")) / HEIGHT for point in points[::3]]
+    assert seconds == pytest.approx([4.0, 0.4, 1.5, 3.0])
