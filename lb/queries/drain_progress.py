@@ -39,8 +39,12 @@ class DrainProgress:
         self.has_sticky_clients = False
         self.is_alone = False
         self._expected_responses: int | None = None  # the count once the requests in flight have finished
+        self._is_applied = self._is_in_grace_period = False
+        self._serving: list[ServerView] = []
+        self._drained: list[ServerView] = []
+        self._needed: list[Server] = []  # serving until another server is healthy
 
-    def report(  # noqa: PLR0911 - one return for each rule
+    def observe(
         self,
         servers: Iterable[Server],
         views: Servers,
@@ -48,8 +52,8 @@ class DrainProgress:
         replaceable_in: Container[str],
         *,
         forbids_traffic: bool = False,
-    ) -> Report:
-        """Take one poll, and return the report.
+    ) -> None:
+        """Take one poll.
 
         Args:
             servers: the servers to drain.
@@ -59,30 +63,42 @@ class DrainProgress:
             forbids_traffic: whether the servers may not even stay in rotation as last servers.
         """
         found = {server: views[server.full_name] for server in servers if server.full_name in views}
-        serving = [server for server, view in found.items() if view.is_usable]
-        drained = [view for view in found.values() if not view.is_usable]
-        idle_polls, self.idle_polls = self.idle_polls, 0
-        self.is_alone = False
-        if not _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic):
+        serving = {server: view for server, view in found.items() if view.is_usable}
+        self._serving = list(serving.values())
+        self._drained = [view for view in found.values() if not view.is_usable]
+        self._needed = [server for server in serving if server.backend in replaceable_in]
+        self._is_applied = _has_taken_effect(found, decisions, forbids_traffic=forbids_traffic)
+        self._is_in_grace_period = any(server.key in decisions.in_grace_period for server in found)
+        self.is_alone = is_idle = False
+        if not self._is_applied:
             self.has_sticky_clients, self._expected_responses = False, None
-            return Report(Verdict.PENDING, NOT_DRAINED, requests=in_flight(found.values()))
-        if needed := [server for server in serving if server.backend in replaceable_in]:
+        elif self._needed:
             self._expected_responses = None
-            self.is_alone = decisions.min_servers <= 1 or not _has_usable_peer(needed, views)
-            reason = f"no other server of {needed[0].backend} is healthy" if self.is_alone else TOO_FEW
+            self.is_alone = decisions.min_servers <= 1 or not _has_usable_peer(self._needed, views)
+        elif not self._is_in_grace_period:
+            self._note_responses(self._drained)
+            is_busy = in_flight(self._drained) or any(view.is_disabling for view in self._drained)
+            is_idle = not is_busy and not self._is_reached_by_sessions()
+        self.idle_polls = min(IDLE_POLLS, self.idle_polls + 1) if is_idle else 0
+
+    def report(self) -> Report:
+        """Return the report for the latest poll."""
+        requests, noun = in_flight(self._drained), _noun(self._drained)
+        if not self._is_applied:
+            return Report(Verdict.PENDING, NOT_DRAINED, requests=requests + in_flight(self._serving))
+        if self._needed:
+            reason = f"no other server of {self._needed[0].backend} is healthy" if self.is_alone else TOO_FEW
             return Report(Verdict.NEEDED, reason)
-        if any(server.key in decisions.in_grace_period for server in found):
-            return Report(Verdict.BUSY, PAGES_LOADING, requests=in_flight(drained), noun=_noun(drained))
-        self._note_responses(drained)
-        if self.has_sticky_clients and any(map(_is_open_to_sessions, drained)):
-            reason = "clients with a sticky session still reach it"
-            return Report(Verdict.PENDING, reason, requests=in_flight(drained))
-        if in_flight(drained) or any(view.is_disabling for view in drained):
-            return Report(Verdict.BUSY, requests=in_flight(drained), noun=_noun(drained))
-        self.idle_polls = min(IDLE_POLLS, idle_polls + 1)
+        if self._is_in_grace_period:
+            return Report(Verdict.BUSY, PAGES_LOADING, requests=requests, noun=noun)
+        if self._is_reached_by_sessions():
+            return Report(Verdict.PENDING, "clients with a sticky session still reach it", requests=requests)
         if self.idle_polls < IDLE_POLLS:
-            return Report(Verdict.BUSY)
-        return Report(Verdict.ONLY if serving else Verdict.YES)
+            return Report(Verdict.BUSY, requests=requests, noun=noun)
+        return Report(Verdict.ONLY if self._serving else Verdict.YES)
+
+    def _is_reached_by_sessions(self) -> bool:
+        return self.has_sticky_clients and any(map(_is_open_to_sessions, self._drained))
 
     def _note_responses(self, drained: Collection[ServerView]) -> None:
         responses = sum(view.responses or 0 for view in drained)

@@ -58,7 +58,8 @@ class Leave:
     def observe(self, views: Servers, decisions: PolicySnapshot) -> None:
         """Take one poll of the load balancer."""
         if self.servers:
-            self._report = self.progress.report(self.servers, views, decisions, self.replaceable_in)
+            self.progress.observe(self.servers, views, decisions, self.replaceable_in)
+            self._report = self.progress.report()
         if not self.is_deploy and any(server.key in decisions.in_grace_period for server in self.servers):
             # The first query times out before the grace period ends. The member's later queries do not.
             self.deadline = max(self.deadline, self.began + GRACE_PERIOD + RELEASE_TIME)

@@ -102,14 +102,14 @@ class DrainQueries:
         """Return the servers whose replacements are being soaked. See `lb.queries.replacement`."""
         found: set[ServerKey] = set()
         for entry in self._inquiries.values():
-            if not entry.inquiry.outdated or now >= entry.due + OUTDATED_TIME:
+            if not entry.inquiry.use.outdated or now >= entry.due + OUTDATED_TIME:
                 continue
             member = self._policy.snapshot.members.get(entry.inquiry.member)
             if member is None or member.status is not MemberStatus.ALIVE:
                 continue
             request = entry.request
             if member.tags_digest == request.tags:  # otherwise the replacement may have been drained
-                found.update(server.key for server in entry.inquiry.outdated)
+                found.update(server.key for server in entry.inquiry.use.outdated)
         return found
 
     def poll_interval(self, now: float) -> float:
@@ -184,7 +184,7 @@ class DrainQueries:
         snapshot = Snapshot(decisions, views, self._error_rates, self.history, now)
         gone_balancers = cache(self._gone_balancers)  # reads all members, so at most once per poll
         for entry in asking:
-            report = entry.inquiry.report(entry.request, snapshot, blockers)
+            report = entry.inquiry.poll(entry.request, snapshot, blockers)
             if entry.query is not None and (is_worth_sending(report) or now >= entry.due):
                 if entry.query.name == protocol.USE:
                     payload = legacy_response(report)

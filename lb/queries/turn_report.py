@@ -44,11 +44,14 @@ A shared fault reaches the servers one by one, and they also recover one by one.
 MAX_NAMES = 3
 
 
-def turn_report(
+def poll_turn(
     member: str, request: HoldRequest, backends: Sequence[str], seen: SeenDeploys, snapshot: Snapshot
 ) -> Report:
-    """Return whether the deploy of `member` may start in all its `backends`."""
+    """Update the record of the deploy of `member`, and return whether it may start in all its `backends`."""
     deploy = seen.find(member, request.id)
+    if deploy is not None:
+        for name in deploy.backends:
+            snapshot.record_baseline(name, member, deploy.hold.release)
     hosts = {name: snapshot.backend(name).hosts.get(member) for name in backends}
     own = {name: host for name, host in hosts.items() if deploy and host and deploy.hold in host.holds}
     if deploy is None or len(own) < len(hosts) or not deploy.hold.is_in_progress:
@@ -61,20 +64,20 @@ def turn_report(
     deploy.exempt_in = repairs | {name for name, host in own.items() if host.release == release}
     if failed := _failure_since_start(deploy, request, seen, snapshot):
         deploy.cancellation = deploy.cancellation or failure_text(failed)
-    if (report := rejection(deploy, request, seen, snapshot)) is not None:
+    if (report := poll_rejection(deploy, request, seen, snapshot)) is not None:
         return report
     queues = [name for name in own if name not in repairs]
-    reports = [_report_in(snapshot.backend(name), own[name], deploy, snapshot.now) for name in queues]
+    reports = [_poll_queue(snapshot.backend(name), own[name], deploy, snapshot.now) for name in queues]
     report = max(reports, key=_urgency, default=Report(Verdict.YES))
     if release and report.verdict is Verdict.YES:
         seen.newest |= {name: release for name in own if not snapshot.backend(name).has_release(release)}
     return report
 
 
-def rejection(
+def poll_rejection(
     deploy: SeenDeploy, request: HoldRequest, seen: SeenDeploys, snapshot: Snapshot
 ) -> Report | None:
-    """Return the report for a deploy that must not start its command, or None if nothing forbids that."""
+    """Update `deploy.stopped_since`. Return why the deploy must not start its command, or None if it may."""
     if deploy.cancellation:
         return Report(Verdict.CANCELLED, deploy.cancellation)
     release = deploy.hold.release
@@ -151,7 +154,7 @@ def _priority(host: Host) -> Condition:
     return Condition.FAILED if has_failed else host.condition
 
 
-def _report_in(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> Report:
+def _poll_queue(backend: Backend, host: Host, deploy: SeenDeploy, now: float) -> Report:
     """Apply rules 4 and 5 in one backend."""
     holds = [(each, hold) for each in backend.hosts.values() for hold in each.holds if hold.is_in_progress]
     if not all(hold.is_waiting for _, hold in holds):

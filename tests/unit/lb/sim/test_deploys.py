@@ -12,7 +12,7 @@ from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
 from lb.queries import turn_report
-from lb.queries.hold_inquiry import FreshCheck
+from lb.queries.use_inquiry import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import (
     FRESH_CHECK,
@@ -197,7 +197,7 @@ def test_request_invariant_fails_if_held_servers_are_only_drained(monkeypatch):
 
 
 def test_check_invariant_fails_if_an_old_result_is_believed(monkeypatch):
-    monkeypatch.setattr(FreshCheck, "has_passed", lambda _self, server, _now: server.health.is_up)
+    monkeypatch.setattr(FreshCheck, "has_passed", lambda _self, server: server.health.is_up)
     assert play(site("gossip-deploy n1 hang 0.02 0", servers=1))[0].rule == FRESH_CHECK
 
 
