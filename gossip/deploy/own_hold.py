@@ -23,6 +23,8 @@ RECONNECT_INTERVAL = 0.1
 LONGEST_CLAIM = 9999
 """The highest claim number for which a hold reserves room."""
 
+Tags = Mapping[str, str]
+
 
 class OwnHold:
     """The hold of one command, and that command's view of the cluster.
@@ -94,13 +96,9 @@ class OwnHold:
         deadline = self._host.now() + RECONNECT_TIME
         while True:
             tags = (await self.view()).me.tags
-            wanted = self._tags_with(tags, hold, replacing, targets)
-            wanted = _with_failed_releases(wanted, replacing, targets)
-            if self.hold is not None:
-                wanted = with_release(wanted, installed, self.hold.release)
-            wanted = _with_usual_names(wanted, targets)
-            if self.has_tag:
-                wanted = with_holds(wanted, holds_in(wanted))  # renames the services that are still held
+            with_hold = self._tags_with(tags, hold, replacing, targets)
+            with_releases = self._with_releases(with_hold, replacing, targets, installed)
+            wanted = self._with_service_names(with_releases, targets)
             if self.hold is None:
                 # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
                 self.hold = hold
@@ -115,11 +113,7 @@ class OwnHold:
                 return
 
     def _tags_with(
-        self,
-        tags: Mapping[str, str],
-        hold: Hold | None,
-        replacing: Iterable[Hold] = (),
-        targets: Sequence[Target] = (),
+        self, tags: Tags, hold: Hold | None, replacing: Iterable[Hold] = (), targets: Sequence[Target] = ()
     ) -> dict[str, str]:
         """Return `tags` with `hold` as this command's hold, and without `targets` in `replacing`."""
         holds: dict[str, Hold | None] = {each.id: each for each in holds_in(tags)}
@@ -134,7 +128,30 @@ class OwnHold:
             del wanted[hold.tag]
         return wanted
 
-    async def _change(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> None:
+    def _with_releases(
+        self, tags: Tags, replacing: Iterable[Hold], targets: Sequence[Target], installed: Iterable[Target]
+    ) -> Tags:
+        """Name the releases that failed deploys have left on `targets`, and this hold's on `installed`."""
+        for other in replacing:
+            if other.phase is Phase.FAILED:
+                tags = with_release(tags, filter(other.includes, targets), other.release)
+        if self.hold is None:
+            return tags
+        return with_release(tags, installed, self.hold.release)
+
+    def _with_service_names(self, tags: Tags, targets: Iterable[Target]) -> Tags:
+        """Undo the renaming of the tags of `targets`. Earlier versions drained that way, without a hold."""
+        result = dict(tags)
+        for target in targets:
+            drained_name = out_name(target.tag)
+            if not target.endpoint and drained_name in result:
+                value = result.pop(drained_name)
+                result.setdefault(target.tag, value)
+        if not self.has_tag:
+            return result
+        return with_holds(result, holds_in(result))  # renames the services that are still held
+
+    async def _change(self, tags: Tags, wanted: Tags) -> None:
         if not _fits(wanted):
             wanted = _without_reasons(wanted)
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
@@ -146,41 +163,20 @@ class OwnHold:
             await self._host.change_tags(changed, deleted, wait=has_failure)
 
 
-def has_room(tags: Mapping[str, str], hold: Hold) -> bool:
+def has_room(tags: Tags, hold: Hold) -> bool:
     """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
     longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
     needed = _without_reasons(with_holds(tags, [*holds_in(tags), longest]))
     return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
 
 
-def _with_failed_releases(
-    tags: dict[str, str], holds: Iterable[Hold], targets: Sequence[Target]
-) -> dict[str, str]:
-    """Return `tags` with the releases that the failed deploys among `holds` have left on `targets`."""
-    for hold in holds:
-        if hold.phase is Phase.FAILED:
-            tags = with_release(tags, filter(hold.includes, targets), hold.release)
-    return tags
-
-
-def _with_usual_names(tags: Mapping[str, str], targets: Iterable[Target]) -> dict[str, str]:
-    """Undo the renaming of the tags of `targets`. Earlier versions drained that way, without a hold."""
-    result = dict(tags)
-    for target in targets:
-        drained_name = out_name(target.tag)
-        if not target.endpoint and drained_name in result:
-            value = result.pop(drained_name)
-            result.setdefault(target.tag, value)
-    return result
-
-
-def _without_reasons(tags: Mapping[str, str]) -> dict[str, str]:
+def _without_reasons(tags: Tags) -> dict[str, str]:
     """Return `tags` without the reasons of failed deploys, which give way to anything else."""
     reasons = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(REASON)}
     return {tag: value for tag, value in tags.items() if tag not in reasons}
 
 
-def _fits(tags: Mapping[str, str]) -> bool:
+def _fits(tags: Tags) -> bool:
     try:
         encode_tags(tags)
     except LocalProtocolError:
