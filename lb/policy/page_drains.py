@@ -8,6 +8,7 @@ A server that has failed, or whose hold forbids all traffic, has no grace period
 """
 
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 
 from msgspec import Struct
 
@@ -23,6 +24,12 @@ MAX_SHARE_OF_WAIT = 1 / 6
 _PLANNED = frozenset((Cause.LEAVING, Cause.DEPLOY, Cause.HOST_DRAIN, Cause.OUTDATED, Cause.OPERATOR_DRAIN))
 
 Causes = Mapping[ServerKey, Sequence[Exclusion]]
+
+
+class _State(Enum):
+    DRAINED = auto()  # an ordinary drain, in which the health checks continue
+    GRACE = auto()  # page cookies reach the server until its grace period ends
+    CLOSED = auto()  # in maintenance, so that no cookie reaches the server
 
 
 class PageDrains(Struct, frozen=True):
@@ -42,24 +49,33 @@ class PageDrains(Struct, frozen=True):
         grace_ends, closed = {}, set()
         for key in causes.keys() & drained.keys():
             cause, backend, health = drained[key], key[1], inputs.health(key)
-            if cause is Cause.UNVERIFIED:
-                # Maintenance stops the health checks, so it begins only once something responds.
-                if health.is_up or key in self.closed:
-                    closed.add(key)
-            elif cause is Cause.OPERATOR_DRAIN and backend not in with_replacement:
-                continue  # its health check must show whether it could take over as the last server
-            elif cause in _PLANNED:
-                period = GRACE_PERIOD
-                if backend not in with_replacement:
-                    period = _period_without_replacement(cause, inputs.waits.get(backend, 0.0))
-                # A leave has a time limit, which also runs while the server is needed as a last server.
-                end = leaving_since.get(key, now) + period
-                end = min(end, self.grace_ends.get(key, end))
-                if key in self.closed or now >= end or not _may_serve(causes[key], health):
-                    closed.add(key)
-                else:
-                    grace_ends[key] = end
+            has_replacement = backend in with_replacement
+            wait = inputs.waits.get(backend, 0.0)
+            period = GRACE_PERIOD if has_replacement else _period_without_replacement(cause, wait)
+            # A leave has a time limit, which also runs while the server is needed as a last server.
+            latest_end = leaving_since.get(key, now) + period
+            end = min(latest_end, self.grace_ends.get(key, latest_end))  # a period is never extended
+            may_serve = now < end and _may_serve(causes[key], health)
+            state = self._next_state(key, cause, health, has_replacement=has_replacement, may_serve=may_serve)
+            if state is _State.GRACE:
+                grace_ends[key] = end
+            elif state is _State.CLOSED:
+                closed.add(key)
         return PageDrains(grace_ends, frozenset(closed), leaving_since)
+
+    def _next_state(
+        self, key: ServerKey, cause: Cause, health: Health, *, has_replacement: bool, may_serve: bool
+    ) -> _State:
+        if cause not in _PLANNED and cause is not Cause.UNVERIFIED:
+            return _State.DRAINED
+        if cause is Cause.OPERATOR_DRAIN and not has_replacement:
+            return _State.DRAINED  # its health check must show whether it could take over as the last server
+        if key in self.closed:
+            return _State.CLOSED
+        if cause is Cause.UNVERIFIED:
+            # Maintenance stops the health checks, so it begins only once something responds.
+            return _State.CLOSED if health.is_up else _State.DRAINED
+        return _State.GRACE if may_serve else _State.CLOSED
 
 
 def _may_serve(exclusions: Sequence[Exclusion], health: Health) -> bool:

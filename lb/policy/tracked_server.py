@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import Enum, auto
 
 from msgspec import Struct
@@ -9,6 +10,9 @@ from msgspec import Struct
 from gossip.drain.holds import Hold
 from gossip.serf.members import MemberStatus
 from lb.policy.plan import Registration, ServerKey
+
+LONG_AGO = -math.inf
+"""The time of an event before this run of gossip-lb. Every delay since then has passed."""
 
 
 class ServerStatus(Enum):
@@ -75,48 +79,31 @@ def is_on_offer(member_status: MemberStatus, server_status: ServerStatus, holds:
     return server_status is ServerStatus.ACTIVE
 
 
+@dataclass(slots=True, eq=False)
 class TrackedServer:
     """A server that is configured, was configured, or is waiting to be added.
 
     Only changes that matter to the load balancer are recorded.
     """
 
-    __slots__ = (
-        "changed_at",
-        "configured_at",
-        "confirmed_since",
-        "has_outlived_agent",
-        "has_second_opinion",
-        "holds",
-        "is_disowned",
-        "key",
-        "line",
-        "member_status",
-        "registration",
-        "released_until",
-        "returned_at",
-        "said_by",
-        "status",
-    )
-
-    def __init__(self, key: ServerKey, line: Registration | None, now: float) -> None:
-        self.key = key
-        self.member_status = MemberStatus.NONE  # NONE until gossip mentions the member
-        self.status = ServerStatus.UNSEEN
-        self.registration = line  # the latest registration, or None if it was withdrawn
-        self.line = line  # the configured line, or None
-        # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
-        self.is_disowned = False
-        self.holds: tuple[Hold, ...] = ()  # as of the last observation that had this server
-        self.configured_at = -math.inf  # when the server was configured at its current address
-        self.returned_at = -math.inf if line else now  # when the member joined or rejoined
-        self.released_until = -math.inf  # the time by which a released server is expected to stop
-        self.changed_at = now  # when the status or the registration last changed
-        self.confirmed_since: float | None = None  # since when the failure has been confirmed
-        self.said_by: tuple[str, ...] = ()  # the members that reported `status`
-        # These describe the current failure. See "Confirming a failure" in `lb.policy.rules`.
-        self.has_second_opinion = False
-        self.has_outlived_agent = False
+    key: ServerKey
+    changed_at: float  # when the status or the registration last changed
+    member_status: MemberStatus = MemberStatus.NONE  # NONE until gossip mentions the member
+    status: ServerStatus = ServerStatus.UNSEEN
+    said_by: tuple[str, ...] = ()  # the members that reported `status`
+    registration: Registration | None = None  # the latest registration, or None if it was withdrawn
+    line: Registration | None = None  # the configured line, or None
+    # See `MemberObservation.disowns`. This lasts until the member advertises the server again.
+    is_disowned: bool = False
+    holds: tuple[Hold, ...] = ()  # as of the last observation that had this server
+    configured_at: float = LONG_AGO  # when the server was configured at its current address
+    returned_at: float = LONG_AGO  # when the member joined or rejoined
+    # A drained server is *released* when its member is told that it may stop the server.
+    released_until: float | None = None  # the time by which it is expected to stop, or None if not released
+    # These describe the current failure. See "Confirming a failure" in `lb.policy.rules`.
+    confirmed_since: float | None = None
+    has_second_opinion: bool = False
+    has_outlived_agent: bool = False
 
     def observe(
         self,
@@ -138,14 +125,17 @@ class TrackedServer:
             self.confirmed_since = None
             self.has_second_opinion = observation.has_second_opinion
             self.has_outlived_agent = False
-        # A server that was never released has had no reason to stop, so its health check result still holds.
-        has_stayed = self.status is ServerStatus.DRAINED and self.released_until == -math.inf
-        was_away = self.status not in (ServerStatus.ACTIVE, ServerStatus.UNSEEN) and not has_stayed
-        if status is ServerStatus.ACTIVE and was_away:
-            self.returned_at, self.released_until = now, -math.inf
+        if status is ServerStatus.ACTIVE and self._may_have_stopped():
+            self.returned_at, self.released_until = now, None
         self.status, self.registration, self.changed_at = status, registration, now
         self.said_by = observation.said_by or (self.member,)
         return True
+
+    def _may_have_stopped(self) -> bool:
+        if self.status is ServerStatus.DRAINED:
+            # A server that was never released has had no reason to stop, so its health check still holds.
+            return self.released_until is not None
+        return self.status in (ServerStatus.GONE, ServerStatus.FAILED)
 
     @property
     def member(self) -> str:

@@ -23,6 +23,8 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
+from msgspec import Struct
+
 from lb.policy.holds import WantedStates
 from lb.policy.view import CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
 from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
@@ -63,54 +65,25 @@ SERVER_TIMEOUT = 10.0
 """Seconds after which a request to a server that hangs gets a 504."""
 
 
-class SimulatedRequest:
+class SimulatedRequest(Struct, eq=False):
     """A request in flight. `on_end` is called with the reason for its failure, or with "" on success."""
 
-    __slots__ = (
-        "addresses",
-        "backend",
-        "cookie",
-        "duration",
-        "is_idempotent",
-        "is_stray",
-        "number",
-        "on_end",
-        "process",
-        "retries",
-        "sent_to",
-        "server",
-        "since",
-        "timeout",
-        "tries",
-        "waits_until",
-    )
-
-    def __init__(
-        self,
-        number: int,
-        backend: str,
-        since: float,
-        duration: float,
-        *,
-        is_idempotent: bool,
-        on_end: Callable[[SimulatedRequest, str], None],
-    ) -> None:
-        self.number = number
-        self.backend = backend
-        self.since = since
-        self.duration = duration  # seconds that a server needs to respond
-        self.is_idempotent = is_idempotent
-        self.on_end = on_end
-        self.cookie: ServerKey | None = None  # the server that the client's cookie names
-        self.timeout = inf  # seconds after which the client gives up
-        self.retries = RETRIES
-        self.tries = 0
-        self.addresses: list[SocketAddress] = []  # of all attempts
-        self.server: WorkerServer | None = None  # the server of the latest attempt
-        self.process: ServerProcess | None = None  # the process that last accepted the request
-        self.sent_to: Server | None = None  # that server's line at the time of the connection
-        self.is_stray = False  # sent by a new worker to which the drains had not been applied yet
-        self.waits_until = inf  # infinity unless the request has waited for a server
+    number: int
+    backend: str
+    since: float
+    duration: float  # seconds that a server needs to respond
+    is_idempotent: bool
+    on_end: Callable[[SimulatedRequest, str], None]
+    cookie: ServerKey | None = None  # the server that the client's cookie names
+    timeout: float = inf  # seconds after which the client gives up
+    retries: int = RETRIES
+    tries: int = 0
+    addresses: list[SocketAddress] = []  # of all attempts
+    server: WorkerServer | None = None  # the server of the latest attempt
+    process: ServerProcess | None = None  # the process that last accepted the request
+    sent_to: Server | None = None  # that server's line at the time of the connection
+    is_stray: bool = False  # sent by a new worker to which the drains had not been applied yet
+    waits_until: float = inf  # infinity unless the request has waited for a server
 
     @property
     def may_run_again(self) -> bool:
