@@ -329,3 +329,8 @@ def test_the_how_to_names_commands_and_flags_that_exist():
         params = command.get_params(context)
         known = {flag for param in params for flag in param.opts}
         assert set(re.findall(r"--[a-z-]+", rest)) <= known, (words, rest)
+
+
+def test_trace_keeps_the_json_output_valid(file, capsys):
+    assert run(["sim", "replay-recording", "--trace", "--format=json", str(file)]) == 0
+    assert json.loads(capsys.readouterr().out)["equal"]
