@@ -8,7 +8,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from gossip.sim.errors import InvariantViolationError
-from lb.sim.availability import AVAILABILITY
+from lb.sim.availability import AVAILABILITY, was_avoidable
 from lb.sim.haproxy import ABANDONED, NO_RESPONSE, WRONG, SimulatedRequest
 from lb.sim.roles import Cookie
 from lb.sim.routing import RIGHT_SERVICE
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from gossip.sim.schedule import Schedule
     from lb.policy.plan import ServerKey
-    from lb.sim.availability import AvailabilityCheck
+    from lb.sim.available_servers import AvailableServers
 
 REQUEST_INTERVAL = 0.1
 """Seconds between two requests to a backend, on average."""
@@ -40,7 +40,7 @@ class Clients:
         seed: str,
         schedule: Schedule,
         send: Callable[[SimulatedRequest], None],
-        checks: Mapping[str, AvailabilityCheck],
+        available: Mapping[str, AvailableServers],
         is_misrouted: Callable[[SimulatedRequest], bool],
         history: Iterable[str],
     ) -> None:
@@ -59,23 +59,23 @@ class Clients:
         self._rng = Random(f"clients/{seed}")
         self._schedule = schedule
         self._send = send
-        self._checks = checks
+        self._available = available
         self._history = history
 
     def start(self) -> None:
         """Start sending requests."""
-        for backend in self._checks:
+        for backend in self._available:
             self._schedule.at(self._schedule.now, partial(self._send_next, backend))
 
     def update_availability(self) -> None:
         """Record which servers could answer now. Call this whenever the set of servers may change."""
-        for check in self._checks.values():
-            check.update(self._schedule.now)
+        for servers in self._available.values():
+            servers.update(self._schedule.now)
 
     def _send_next(self, backend: str) -> None:
-        check, now = self._checks[backend], self._schedule.now
-        check.update(now)
-        if check.has_begun:
+        servers, now = self._available[backend], self._schedule.now
+        servers.update(now)
+        if servers.has_begun:
             self._send(self._request(backend, now))
         delay = self._rng.expovariate(1.0 / REQUEST_INTERVAL)
         self._schedule.at(now + delay, partial(self._send_next, backend))
@@ -115,9 +115,9 @@ class Clients:
         else:
             self.failed += 1
             self.undelivered += request.process is None
-            invariant = (
-                AVAILABILITY if self._checks[request.backend].is_broken_by(request, reason, now) else None
-            )
+            servers = self._available[request.backend]
+            servers.update(now)
+            invariant = AVAILABILITY if was_avoidable(request, reason, servers) else None
         if invariant is not None:
             kind = "GET" if request.is_idempotent else "POST"
             server = request.process.owner if request.process is not None else "nobody"

@@ -21,27 +21,6 @@ _CHECK_STATES = {
 class WorkerServer:
     """One server of a worker, with its health check state."""
 
-    __slots__ = (
-        "_view",
-        "_viewed",
-        "changed_at",
-        "check_at",
-        "check_state",
-        "down_at",
-        "health",
-        "in_flight",
-        "is_disabled",
-        "is_drained",
-        "is_unchecked",
-        "is_up",
-        "line",
-        "name",
-        "outcomes",
-        "retried",
-        "streak",
-        "was_up",
-    )
-
     def __init__(self, server: Server, now: float, *, is_up: bool) -> None:
         self.name = ServerName(server.backend, server.name)
         self.line = server

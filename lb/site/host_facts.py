@@ -38,8 +38,9 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
 from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.renderer import HostFacts, Renderer
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.routes import routed_hosts
+from lb.haproxy.render.variables import HostFacts
 from lb.haproxy.takeover.import_settings import Carried
 from lb.haproxy.takeover.take_over import read_carried, with_carried
 from lb.settings.config import LbConfig

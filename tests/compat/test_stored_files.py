@@ -148,7 +148,7 @@ def test_the_last_known_good_configuration_replaces_a_damaged_one(site):
     whole = site.read()
     site.target.write_bytes(whole[:1000])
     inherited = restore_servers(site, PlanConfig())
-    assert inherited.origin is FileOrigin.REPAIRED
+    assert inherited.origin is FileOrigin.REPAIRABLE
     assert {claim.member for claim in inherited.claims} >= SERVERS.keys()
     assert site.read_good() == whole
 

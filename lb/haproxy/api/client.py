@@ -75,15 +75,6 @@ class LoadResult(Struct, frozen=True):
 class HAProxy:
     """A client for one HAProxy in master-worker mode. Timeouts are in seconds."""
 
-    __slots__ = (
-        "_reload_timeout",
-        "_saved_states",
-        "master",
-        "observer",
-        "runtime",
-        "sockets",
-    )
-
     def __init__(
         self,
         sockets: Sockets,

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from lb.haproxy.config.parser import Line, Section
+from lb.haproxy.config.parser import WAIT_NAME, Line, Section
 from lb.haproxy.config.proxy import Proxy
 
 SCRIPT = Path(__file__).with_suffix(".lua")
@@ -24,6 +24,7 @@ LISTENER_SLOTS = 1_000_000_000
 HAProxy has no fetch that tells a backup server in use from an active server.
 """
 HAS_NO_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"
+HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
 _CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"

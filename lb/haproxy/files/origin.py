@@ -19,7 +19,6 @@ class FileOrigin(Enum):
     NOWHERE = "there is none"
     OURS = "this program wrote it"
     REPAIRABLE = "it was damaged; the last known good one was restored"
-    REPAIRED = REPAIRABLE  # the former name
     EDITED = "this program wrote it, and somebody changed it"  # and no good file can replace it
     SHARED = "somebody else wrote it, and this program the marked lines"
     FOREIGN = "somebody else wrote it"

@@ -14,9 +14,11 @@ The other lines make the two passes act like one: each rule of the backend runs 
 carries the client's address. A request header carries what the first pass has removed, and a response header
 lets the first pass make all error pages. A backend for which that is impossible gets a single rule that waits
 before the first connection attempt. `lb.haproxy.render.wait_blockers` decides that.
+
+The ``lua.`` actions are in the script of `lb.haproxy.config.wait_for_server`. That script sets ``lb_wait``
+(the request's deadline), ``lb_untried`` (no pass has retried the request) and ``lb_no_server`` (a timeout).
 """
 
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import sha256
 from itertools import pairwise
@@ -27,8 +29,9 @@ from lb.haproxy.config import wait_for_server
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
-from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, LISTENER_SLOTS, NO_SERVER_RULE, state_fetches
-from lb.haproxy.render.wait_blockers import cookie_name, find_blockers, free_counters, rule_that_reads_server
+from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
+from lb.haproxy.render import wait_cookie
+from lb.haproxy.render.wait_blockers import find_blockers, free_counters, rule_that_reads_server
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
@@ -43,13 +46,8 @@ _ID_HEADER, _ERROR_HEADER = "X-Gossip-Wait", "X-Gossip-Error"
 _ERRORS = ("502", "503", "504")
 _IDEMPOTENT = "method GET HEAD OPTIONS PUT DELETE TRACE"
 _TEMPLATE_RETRY_RULE = "http-request disable-l7-retry unless idempotent"
-_IS_CACHEABLE = (
-    "{ status 200 203 204 206 300 301 404 405 410 414 501 } { res.hdr(cache-control) -m sub max public } "
-    "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
-)
 _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass, on its way to the listener
-_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"  # without a server, it is the next wait's first pass
-_HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
+_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"  # a request that comes from the listener
 
 
 class Waiting(Struct, frozen=True):
@@ -91,7 +89,8 @@ def plan_waiting(
     if not any(waits.values()):
         return {}
     # The backup server would change the result of a line that counts a backend's servers.
-    counting_lines = {each.backend: each.line for each in state_fetches(sections) if each.counts_servers}
+    fetches = wait_for_server.state_fetches(sections)
+    counting_lines = {each.backend: each.line for each in fetches if each.counts_servers}
     site = _site_id(sections, directory)
     backlog = _backlog(sections, backends=sum(seconds > 0 for seconds in waits.values()))
     all_frontends = [each for each in proxies_of(sections) if each.section.keyword in ("frontend", "listen")]
@@ -191,10 +190,10 @@ def _wait_in_backend(proxy: Proxy, milliseconds: int, limits_rule: str, blocker:
 def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
     """Return the lines for both passes. They share one section, so conditions select each pass's rules."""
     second_pass_request = (*_forwardfor_rules(proxy), f"http-request allow if {_SECOND_PASS}")
-    # The response travels back through the second pass, and then through the first.
     second_pass_response = (f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}",)
+    # If no server has responded, the listener names the error in a header, and the first pass makes its page.
     first_pass_errors = (
-        f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {_HAS_WAITED}",
+        f"http-response set-var(txn.lb_error) res.hdr({_ERROR_HEADER}) if {HAS_WAITED}",
         *(f"http-response deny deny_status {n} if {{ var(txn.lb_error) -m str {n} }}" for n in _ERRORS),
     )
     lines = (
@@ -208,7 +207,7 @@ def _wait_in_listener(proxy: Proxy, listener: _Listener) -> Waiting:
         "# Give a request that has waited the same response as any other request.",
         *first_pass_errors,
         *second_pass_response,
-        *_first_pass_cookie(proxy),
+        *wait_cookie.keep_in_response(proxy),
         *_skip_response_rules_in_one_pass(proxy),
     )
     return Waiting(lines, tuple(_listener_lines(proxy, listener)))
@@ -240,12 +239,8 @@ def _first_pass_request(proxy: Proxy, listener: _Listener) -> Iterator[str]:
             with_wait = f"be_server_timeout,add({listener.milliseconds})"
             yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
     yield NO_SERVER_RULE  # also ends a second pass whose wait was in vain
-    cookie = cookie_name(proxy)
-    if proxy.find("use-server", f"%[req.cook({cookie})]"):  # a client must not name the backup server
-        is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
-        yield rf"http-request replace-header Cookie '(.*?){WAIT_NAME}.*' '\1-' if {is_named}"
-    server = f"%[req.cook({cookie}),field(1,~),bytes(0,200)]" if cookie else ""
-    yield f"http-request set-header {_ID_HEADER} %[uuid],{server} if {_WILL_WAIT}"
+    yield from wait_cookie.guard_backup_server(proxy)
+    yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     # Unread data hides a closed connection from the listener. This entry lasts as long as the first pass.
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
     if _second_pass_retries(proxy, listener):
@@ -253,6 +248,7 @@ def _first_pass_request(proxy: Proxy, listener: _Listener) -> Iterator[str]:
 
 
 def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
+    """Yield the lines that hold a request of `proxy`, and decide whether its second pass may retry."""
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
@@ -260,25 +256,13 @@ def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
     exception = " !{ var(txn.lb_untried) -m found }" if _second_pass_retries(proxy, listener) else ""
     yield f"http-request disable-l7-retry if {is_backend}{exception}"
-    if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # a managed block's rule runs in both passes
+    if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # the second pass skips this rule, so repeat it here
         yield f"http-request disable-l7-retry if {is_backend} !{{ {_IDEMPOTENT} }}"
     retry_on = proxy.find("retry-on")
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
-        # The first pass would retry a 503, and so wait again.
+        # The first pass would retry a 503, and so wait again. It restores the status from the header.
         yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({_ERROR_HEADER}) 503 }}"
-    yield from _restore_cookie(proxy, is_backend)
-
-
-def _restore_cookie(proxy: Proxy, is_backend: str) -> Iterator[str]:
-    """Yield the listener's rule that restores what the first pass has removed from the sticky cookie."""
-    cookie, server = cookie_name(proxy), "%[var(txn.lb_sticky)]"
-    is_sticky = f"{is_backend} {{ var(txn.lb_sticky) -m found }}"
-    if (line := proxy.find("cookie")) and "prefix" in line.words:
-        before_value = f"^((.*; *)?{re.escape(cookie)}=)"
-        yield rf"http-request replace-header Cookie '{before_value}(.*)' '\1{server}~\3' if {is_sticky}"
-    elif cookie:
-        is_missing = f"!{{ req.cook({cookie}) -m found }}"
-        yield f"http-request add-header Cookie {cookie}={server} if {is_sticky} {is_missing}"
+    yield from wait_cookie.restore_in_request(proxy, is_backend)
 
 
 def _second_pass_retries(proxy: Proxy, listener: _Listener) -> bool:
@@ -299,38 +283,12 @@ def _forwardfor_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
 
 
-def _first_pass_cookie(proxy: Proxy) -> Iterator[str]:
-    """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert.
-
-    Unless the first pass ignores persistence, it expires that cookie, because the backup server has none.
-    """
-    cookie, name = proxy.find("cookie"), cookie_name(proxy)
-    if cookie is None or "insert" not in cookie.words:
-        return
-    if not proxy.has_option("persist") and not proxy.find("force-persist"):
-        # A draining server still serves its sticky clients, and shows in ``connslots``.
-        yield f"ignore-persist if {HAS_NO_SERVER} {{ connslots 0:{LISTENER_SLOTS + 1} }}"
-    last_header = "res.fhdr(set-cookie,-1)"
-    is_sticky_cookie = f"{{ {last_header} -m beg -- '{name}=' }}"
-    yield f"http-response set-var(txn.lb_cookie) {last_header} if {_HAS_WAITED} {is_sticky_cookie}"
-    is_expired = f"'^{re.escape(name)}=; Expires=.*'"
-    yield f"http-after-response replace-header Set-Cookie {is_expired} %[var(txn.lb_cookie)] if {_HAS_WAITED}"
-    yield f"http-after-response del-header Set-Cookie if {_HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"
-    if "preserve" not in cookie.words:
-        # HAProxy inserts its headers after the operator's response rules, which must not change them.
-        has_cookie, add = "{ var(txn.lb_cookie) -m found }", "http-after-response add-header"
-        yield f"http-response lua.gossip_remove_last_cookie if {has_cookie}"
-        yield f"{add} Set-Cookie %[var(txn.lb_cookie)] if {has_cookie} !{is_sticky_cookie}"
-        if "nocache" in cookie.words:
-            yield f"{add} Cache-Control private if {has_cookie} {_IS_CACHEABLE}"
-
-
 def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that skip the operator's response rules in the pass that lacks their values."""
     for keyword in RESPONSE_RULES:
         if proxy.find(keyword) is not None:
             needs_server = rule_that_reads_server(proxy, keyword) is not None
-            is_forwarded = f"{_HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
+            is_forwarded = f"{HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
             yield f"{keyword} allow if {is_forwarded if needs_server else _SECOND_PASS}"
 
 

@@ -10,8 +10,9 @@ from lb.haproxy.config.pages import page_arguments
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.https import Https, HttpsSettings
 from lb.haproxy.render.render_config import Frontend, RenderConfig
-from lb.haproxy.render.renderer import HostFacts, Renderer
+from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.render.routes import parse_routes
+from lb.haproxy.render.variables import HostFacts
 from lb.policy.plan import PlanConfig, Registration, make_plan
 
 EXPECTED = Path(__file__).with_name("all_settings.cfg")

@@ -25,9 +25,10 @@ from lb.haproxy.render.https import (
     is_https_line,
 )
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.renderer import HostFacts, Renderer, default_template
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.tables import parse_haproxy_table
 from lb.haproxy.render.template_check import sample
+from lb.haproxy.render.variables import HostFacts
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import Registration, make_plan
 from lb.settings.config import LbConfig

@@ -12,7 +12,7 @@ from gossip.errors import ConfigError
 from gossip.sim.scenario import Scenario, read_scenario
 from lb.policy.server_set import ServerSet
 from lb.queries.leaves import Leave
-from lb.sim.availability import AVAILABILITY, AvailabilityCheck
+from lb.sim.availability import AVAILABILITY
 from lb.sim.balancer import SimulatedBalancer
 from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.deploy_generator import generate_any
@@ -45,7 +45,7 @@ def trust_old_confirmations(monkeypatch):
 
 
 def demand_a_second_redispatch(monkeypatch):
-    monkeypatch.setattr(AvailabilityCheck, "_has_met_two_dead_servers", lambda *_: False)
+    monkeypatch.setattr("lb.sim.availability._has_met_two_dead_servers", lambda *_: False)
 
 
 def count_withdrawn_containers(monkeypatch):

@@ -7,7 +7,8 @@ from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario, read_scenario
 from lb.policy import rules, server_set
 from lb.policy.rules import drain_reason
-from lb.sim.availability import AVAILABILITY, AvailabilityCheck, Expectation
+from lb.sim.availability import AVAILABILITY, was_avoidable
+from lb.sim.available_servers import AvailableServers, Expectation
 from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.fleet import BalancerFleet
 from lb.sim.generator import generate
@@ -97,19 +98,21 @@ def test_the_routing_invariant_fails_if_the_last_server_is_kept_at_a_reused_addr
 def test_readded_server_gets_time_to_take_over_from_a_killed_server():
     old, new = ServerProcess("n1", "web", 0.0), ServerProcess("n2", "web", 9.0)
     found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
-    promise = AvailabilityCheck("n0", lambda: found)
-    promise.update(0.0)
+    available = AvailableServers("n0", lambda: found)
+    available.update(0.0)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.update(9.0)
+    available.update(9.0)
     found |= {("10.0.0.1", 80): (old, Expectation.UNKNOWN)}  # its agent restarts
-    promise.update(10.0)
+    available.update(10.0)
     found |= {("10.0.0.1", 80): (old, Expectation.WANTED)}
-    promise.update(10.5)
+    available.update(10.5)
     del found["10.0.0.2", 80]
     request = SimulatedRequest(1, "web", 10.6, 0.0, is_idempotent=True, on_end=lambda *_: None)
-    assert not promise.is_broken_by(request, "503: no server", 10.6)
+    available.update(10.6)
+    assert not was_avoidable(request, "503: no server", available)
     request.since = 15.0
-    assert promise.is_broken_by(request, "503: no server", 15.0)
+    available.update(15.0)
+    assert was_avoidable(request, "503: no server", available)
 
 
 def test_generated_site_survives_a_round_trip_through_text():
@@ -125,21 +128,23 @@ def test_site_has_at_most_the_allowed_number_of_hosts():
 def test_server_that_arrives_while_the_balancer_is_down_is_not_expected_to_serve_yet():
     old, new = ServerProcess("n1", "web", 0.0), ServerProcess("n2", "web", 9.0)
     found = {("10.0.0.1", 80): (old, Expectation.WANTED)}
-    promise = AvailabilityCheck("n0", lambda: found)
-    promise.update(0.0)
+    available = AvailableServers("n0", lambda: found)
+    available.update(0.0)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.update(9.0)
+    available.update(9.0)
     del found["10.0.0.1", 80]
-    promise.update(9.5)
+    available.update(9.5)
     # the load balancer stops before it has added the server
     found |= {("10.0.0.2", 80): (new, Expectation.UNKNOWN)}
-    promise.update(10.0)
+    available.update(10.0)
     request = SimulatedRequest(1, "web", 20.0, 0.0, is_idempotent=True, on_end=lambda *_: None)
-    assert not promise.is_broken_by(request, "503: no server", 20.0)
+    available.update(20.0)
+    assert not was_avoidable(request, "503: no server", available)
     found |= {("10.0.0.2", 80): (new, Expectation.WANTED)}
-    promise.update(30.0)
+    available.update(30.0)
     request.since = 33.0
-    assert promise.is_broken_by(request, "503: no server", 33.0)
+    available.update(33.0)
+    assert was_avoidable(request, "503: no server", available)
 
 
 @pytest.mark.parametrize(
