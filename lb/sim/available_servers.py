@@ -146,7 +146,9 @@ class AvailableServers:
     def _expect_successors(self, departure: Departure, now: float) -> None:
         """End the `ARRIVAL_TIME` of the new servers for which the leave could have waited."""
         for server in self.servers.values():
-            if server.should_serve(departure.drained_at + ARRIVAL_TIME):
+            if server.should_serve(
+                departure.drained_at + ARRIVAL_TIME
+            ):  # it had arrived when the drain ended
                 server.ready_at = min(server.ready_at, now)
 
     def graceful_departure(self, process: ServerProcess) -> Departure | None:

@@ -59,7 +59,8 @@ def keep_in_response(proxy: Proxy) -> Iterator[str]:
     yield f"http-after-response replace-header Set-Cookie {is_expired} %[var(txn.lb_cookie)] if {HAS_WAITED}"
     yield f"http-after-response del-header Set-Cookie if {HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"
     if "preserve" not in cookie.words:
-        # HAProxy inserts its headers after the operator's response rules, which must not change them.
+        # The operator's response rules never see a cookie that HAProxy inserts. So remove the cookie before
+        # those rules, and add it afterwards: all ``http-response`` rules precede ``http-after-response``.
         has_cookie, add = "{ var(txn.lb_cookie) -m found }", "http-after-response add-header"
         yield f"http-response lua.gossip_remove_last_cookie if {has_cookie}"
         yield f"{add} Set-Cookie %[var(txn.lb_cookie)] if {has_cookie} !{is_sticky_cookie}"

@@ -241,19 +241,25 @@ def _first_pass_request(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     yield NO_SERVER_RULE  # also ends a second pass whose wait was in vain
     yield from wait_cookie.guard_backup_server(proxy)
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
-    # Unread data hides a closed connection from the listener. This entry lasts as long as the first pass.
+    # Unread data hides that a client has gone. The script polls this entry, which ends with the first pass.
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
     if _second_pass_retries(proxy, listener):
         yield f"http-request disable-l7-retry if {_WILL_WAIT}"
 
 
 def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
-    """Yield the lines that hold a request of `proxy`, and decide whether its second pass may retry."""
+    """Yield the lines that receive and hold a request of `proxy`, and prepare its second pass."""
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{_limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
+    yield from _retry_rules(proxy, listener, is_backend)
+    yield from wait_cookie.restore_in_request(proxy, is_backend)
+
+
+def _retry_rules(proxy: Proxy, listener: _Listener, is_backend: str) -> Iterator[str]:
+    """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
     exception = " !{ var(txn.lb_untried) -m found }" if _second_pass_retries(proxy, listener) else ""
     yield f"http-request disable-l7-retry if {is_backend}{exception}"
     if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # the second pass skips this rule, so repeat it here
@@ -262,7 +268,6 @@ def _listener_lines(proxy: Proxy, listener: _Listener) -> Iterator[str]:
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
         # The first pass would retry a 503, and so wait again. It restores the status from the header.
         yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({_ERROR_HEADER}) 503 }}"
-    yield from wait_cookie.restore_in_request(proxy, is_backend)
 
 
 def _second_pass_retries(proxy: Proxy, listener: _Listener) -> bool:
