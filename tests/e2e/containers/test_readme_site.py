@@ -1,13 +1,18 @@
 """The README's story works as written, and so does the example site that it links to."""
 
+import os
 import re
+import signal
 import ssl
+import subprocess
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
 from tests.e2e.containers.authority import authority_on
 from tests.e2e.containers.build import build_agent
+from tests.e2e.containers.engine import run
 from tests.e2e.containers.readme_site import (
     AGENT_LINES,
     COMPOSE_FILE,
@@ -84,12 +89,20 @@ def shapes(lines: list[str]) -> Counter[str]:
     return Counter(" ".join(changing.sub(" N ", line).split()) for line in lines if line != "...")
 
 
-def test_the_example_site_serves_and_lists_its_members(new_site):
-    (commands,) = blocks_of(ROOT / "docs/howto/containers.md", "Try an example")
-    up, members = (
-        each.removeprefix("docker compose ").replace("exec", "exec -T").split() for each in commands
-    )
+def test_the_example_site_serves_and_lists_its_members(new_site, compose_v2):
+    (up,) = re.findall(r"docker compose up --build[^`#\n]*\w", README.read_text())
+    ((detached_up, members),) = blocks_of(ROOT / "docs/howto/containers.md", "Try an example")
+    assert detached_up.replace(" -d", "") == up
     with new_site() as site:
-        site.compose(*up, timeout=500)
-        eventually(lambda: is_served_by(site, names(site)), 60, "all web containers serve")
-        assert site.compose(*members).count("alive") == len(names(site)) + 1
+        site.use_plugin(compose_v2)
+        env = os.environ | site.script_environment
+        with subprocess.Popen(up.split(), cwd=ROOT, env=env, process_group=0) as compose:
+            try:
+                eventually(lambda: compose.poll() is not None or len(names(site)) == 5, 500, interval=1)
+                assert compose.poll() is None
+                eventually(lambda: site.containers("haproxy"), 60, "the load balancer runs")
+                eventually(lambda: is_served_by(site, names(site)), 60, "all web containers serve")
+                assert run(members.replace("exec", "exec -T").split(), env=env).count("alive") == 6
+            finally:
+                with suppress(ProcessLookupError):
+                    os.killpg(compose.pid, signal.SIGKILL)
