@@ -25,7 +25,10 @@ build/released/dist: tests/support/releases.py
 
 SOAK = $(PYTEST) --level soak --timeout 3600 --durations 20
 
-soak-containers: build/released/dist
+.peers/docker:
+	tests/tools/current_docker.sh $@
+
+soak-containers: build/released/dist .peers/docker
 	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
 
 # These sites run alone. Linux may give each of their processes as much CPU time as all containers together.

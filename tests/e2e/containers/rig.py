@@ -13,21 +13,25 @@ Each namespace ends when its pipe from the test closes, so no process outlives a
 import ctypes
 import json
 import os
+import re
 import shlex
+import struct
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from ipaddress import IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
-from socketserver import BaseRequestHandler, UDPServer
+from socket import socket
+from socketserver import UDPServer
 from tempfile import TemporaryDirectory
 from threading import Thread
+from typing import ClassVar
 
 import pytest
 
-from tests.e2e.containers.engine import BUILD_TIMEOUT, SHOWN_LOG_LINES, EngineError, docker, run
+from tests.e2e.containers.engine import BUILD_TIMEOUT, SHOWN_LOG_LINES, Address, EngineError, docker, run
 from tests.support.isolation import CLONE_NEWNET
 from tests.support.waiting import eventually
 
@@ -37,6 +41,11 @@ MANUAL_SUBNET = IPv4Network("10.0.0.0/24")
 SWITCH_NUMBER = 254
 NO_SUCH_NAME = b"\x81\x83"
 """The flags of a DNS response with the code NXDOMAIN."""
+NO_ERROR = b"\x81\x80"
+IPV4_QUESTION = b"\0\1\0\1"
+"""The type A and the class IN."""
+DNS_HEADER = struct.Struct("!2s2sHH4x")
+"""The query's ID, the flags, the number of questions and the number of answers."""
 
 
 class Namespaces:
@@ -66,6 +75,10 @@ class Namespaces:
 
 class DockerHost:
     """One host. It is off until `power_on` is called."""
+
+    storage_settings: ClassVar[dict[str, object]] = {"storage-driver": "overlay2"}
+    builder_variables: ClassVar[dict[str, str]] = {"DOCKER_BUILDKIT": "0"}
+    """Select the builder for `Rig.type`. Every client supports the classic builder."""
 
     def __init__(self, rig: "Rig", number: int) -> None:
         self.name = f"host-{number}"
@@ -137,12 +150,11 @@ class DockerHost:
         settings = {
             "hosts": ["unix:///var/run/docker.sock", f"unix://{self.socket}"],
             "data-root": f"{self._rig.folder}/disks/{self.name}",
-            "storage-driver": "overlay2",
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
             "cgroup-parent": f"/{self.cgroup}",
             "live-restore": live_restore,
         }
-        (self._folder / "daemon.json").write_text(json.dumps(settings))
+        (self._folder / "daemon.json").write_text(json.dumps(settings | self.storage_settings))
 
     def start_docker(self) -> None:
         """Start the daemon. Its Swarm tasks use the host's images without asking a registry."""
@@ -185,12 +197,29 @@ class DockerHost:
                 sys.stdout.write(f"--- log of {name} on {self.name}\n{lines}\n")
 
 
-class _NameServer(BaseRequestHandler):
-    """Knows no name. Without any response, each name that Docker does not know would cost a timeout."""
+class _NameServer(UDPServer):
+    """Knows only `names`. Without any response, each name that Docker does not know would cost a timeout."""
 
-    def handle(self) -> None:
-        query, server = self.request
-        server.sendto(query[:2] + NO_SUCH_NAME + query[4:], self.client_address)
+    def __init__(self, address: str, names: Mapping[str, IPv4Address]) -> None:
+        super().__init__((address, 53), None)
+        self._names = names
+
+    def finish_request(self, request: tuple[bytes, socket], client_address: Address) -> None:
+        query, server = request
+        server.sendto(self._response_to(query), client_address)
+
+    def _response_to(self, query: bytes) -> bytes:
+        labels, _, rest = query[DNS_HEADER.size :].partition(b"\0")
+        name = re.sub(rb"[\x01-\x1f]", b".", labels[1:]).decode(errors="replace")  # the labels' lengths
+        address = self._names.get(name)
+        if address is None:
+            return query[:2] + NO_SUCH_NAME + query[4:]
+        type_and_class = rest[:4]
+        question = labels + b"\0" + type_and_class
+        if type_and_class != IPV4_QUESTION:
+            return DNS_HEADER.pack(query[:2], NO_ERROR, 1, 0) + question
+        answer = question + struct.pack("!IH", 0, len(address.packed)) + address.packed  # with a TTL of 0
+        return DNS_HEADER.pack(query[:2], NO_ERROR, 1, 1) + question + answer
 
 
 class Rig:
@@ -201,6 +230,8 @@ class Rig:
     ) -> None:
         self.folder, self.subnet = folder, subnet
         self.gateway = str(subnet[SWITCH_NUMBER])
+        self.names: dict[str, IPv4Address] = {}
+        """The records of the name server."""
         (folder / "resolv.conf").write_text(f"nameserver {self.gateway}\n")
         (folder / "disks").mkdir()
         self.hosts = [kind(self, number) for number in numbers]
@@ -232,7 +263,14 @@ class Rig:
             finally:
                 setns(own.fileno(), CLONE_NEWNET)
 
-    def type(self, host: DockerHost, commands: str, directory: Path, docker_config: str) -> str:
+    def type(
+        self,
+        host: DockerHost,
+        commands: str,
+        directory: Path,
+        docker_config: str,
+        timeout: float = BUILD_TIMEOUT,
+    ) -> str:
         """Run commands of the manual on `host`. ``ssh root@ADDRESS`` reaches every host that is on."""
         logins = "".join(
             f'root@{each.address}) shift; {shlex.join(each.login)} sh -c "$*" ;; '
@@ -241,9 +279,8 @@ class Rig:
         )
         ssh = f"ssh() {{ case $1 in {logins} *) return 255 ;; esac; }}"
         script = f'{ssh}\nsudo() {{ "$@"; }}\ncd {directory}\n{commands}'
-        # Every client supports the classic builder.
-        env = {"HOME": str(directory.parent), "DOCKER_CONFIG": docker_config, "DOCKER_BUILDKIT": "0"}
-        return run([*host.client, "sh", "-ec", script], env=env, timeout=BUILD_TIMEOUT)
+        env = {"HOME": str(directory.parent), "DOCKER_CONFIG": docker_config} | host.builder_variables
+        return run([*host.client, "sh", "-ec", script], env=env, timeout=timeout)
 
 
 def _remove_cgroups(host: DockerHost) -> None:
@@ -264,7 +301,7 @@ def docker_hosts(
         rig = Rig(Path(folder), subnet, numbers, kind)
         stack.callback(rig.switch.end)
         with rig.on_switch():
-            names = stack.enter_context(UDPServer((rig.gateway, 53), _NameServer))
+            names = stack.enter_context(_NameServer(rig.gateway, rig.names))
         Thread(target=names.serve_forever, daemon=True).start()
         stack.callback(names.shutdown)
         for host in rig.hosts:
