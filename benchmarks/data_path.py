@@ -30,7 +30,7 @@ CONNECTIONS = 16
 RUN_TIMEOUT = 120.0
 PROXY_CORE, LOAD_CORE = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
 RETRY_ON = "retry-on conn-failure empty-response"
-FILE_HEADER, PAGE_HEADER = "Cookie: page=web-1", "Accept: text/html"
+FILE_HEADER, PAGE_HEADER = "Cookie: gossip_page=web-1", "Accept: text/html"
 DEFAULTS = "defaults\n mode http\n timeout connect 4s\n timeout client 50s\n timeout server 50s\n"
 
 
@@ -74,7 +74,9 @@ def files_for(origin: int, folder: Path) -> dict[str, Callable[[int], str]]:
         "minimal, with our `retry-on`": lambda port: minimal_file(port, origin, RETRY_ON),
         "generated": lambda port: generated_file(port, origin, folder),
         "generated, with `wait_for_server`": lambda port: generated_file(port, origin, folder, "30s"),
-        "generated, with `page_cookie` too": lambda port: generated_file(port, origin, folder, "30s", "page"),
+        "generated, with `page_cookie` too": lambda port: generated_file(
+            port, origin, folder, "30s", "gossip_page"
+        ),
     }
 
 

@@ -19,7 +19,7 @@ bench-data-path: $(VENV)/ready peers  ## HAProxy's CPU time per request, beside 
 matrix: $(VENV)/ready system-peers .haproxy/3.0/haproxy  ## lost requests beside plain HAProxy, into docs/results/matrix.svg (15 min, root, idle machine)
 	$(BIN)/python -m benchmarks.matrix $(or $(ARGS),--picture docs/results/matrix.svg)
 
-scorecard: $(VENV)/ready system-peers  ## what visitors of the README's site see, beside the last release (11 min, Docker, idle machine)
+scorecard: $(VENV)/ready system-peers  ## what visitors of the README's site see, beside the last release (13 min, Docker, idle machine)
 	$(BIN)/python -m benchmarks.scorecard $(ARGS)
 
 papers: $(VENV)/ready  ## long: the tables of the papers, in the simulator (an hour and a half)

@@ -15,6 +15,8 @@ TWO_TAB_VISITORS = 6
 SLOW_VISITORS = 2
 """Each slow POST occupies one of a container's four threads."""
 SLOW_POST_SECONDS = 7
+UPLOAD_BYTES = 1_000_000
+"""The size of a slow POST. HAProxy cannot buffer that much."""
 SHARES_FROM, SHARES_UNTIL = 2.0, 10.0
 """The period in which shares are counted, in seconds after a change."""
 
@@ -27,7 +29,9 @@ class Audience:
         self._shop = shop
         self.one_tab = shop.visitors(count=ONE_TAB_VISITORS)
         self._two_tabs = shop.visitors(count=TWO_TAB_VISITORS, has_second_tab=True)
-        self._slow = shop.visitors(count=SLOW_VISITORS, post_seconds=SLOW_POST_SECONDS)
+        self._slow = shop.visitors(
+            count=SLOW_VISITORS, post_seconds=SLOW_POST_SECONDS, upload_bytes=UPLOAD_BYTES
+        )
         self._containers: set[str] = set()
         self._changed_at = 0.0
 

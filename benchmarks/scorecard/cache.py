@@ -37,13 +37,18 @@ http {{
 
 
 def shared_cache(shop: Shop) -> Figures:
-    """Request the static files and a JSON document through nginx, without cookies, as a CDN does."""
+    """Request the static files and a JSON document through nginx, with and without a page's cookies."""
     application = (shop.site.containers("web")[0].address, APPLICATION_PORT)
     site = shop.site.address()
     paths = [*Visitor(application).request("/").links, "/stock.json"]
     changed = [path for path in paths if _cache_headers(site, path) != _cache_headers(application, path)]
+    responses = []
     with _nginx(site) as cache:
-        responses = [Visitor(cache).request(path) for path in paths * REQUESTS_PER_PATH]
+        for number in range(REQUESTS_PER_PATH):
+            visitor = Visitor(cache)
+            if number % 2 == 0:
+                visitor.request("/")  # which sets the cookies
+            responses += map(visitor.request, paths)
     repeats = responses[len(paths) :]
     return Figures(
         failed_requests=Count(sum(each.status != 200 for each in responses), len(responses)),

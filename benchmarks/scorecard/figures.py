@@ -23,6 +23,7 @@ class Step(StrEnum):
     BAD_RELEASE = "bad-release"
     UPDATE_ONE = "update-one"
     ROLLBACK_ONE = "rollback-one"
+    WEBSOCKET = "websocket"
 
 
 class Count(Struct, frozen=True):

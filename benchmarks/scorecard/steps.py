@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from benchmarks.scorecard.audience import Audience
 from benchmarks.scorecard.cache import shared_cache
 from benchmarks.scorecard.figures import CANARY_PERCENT, Figures, Step
+from benchmarks.scorecard.websocket import open_websocket
 from tests.e2e.containers.engine import EngineError, docker
 from tests.e2e.containers.readme_site import Shop
 
@@ -122,6 +123,12 @@ def _update(release: str, shop: Shop) -> Figures:
     return replace(audience.figures(), update_seconds=seconds, is_update_stopped=is_stopped)
 
 
+def _update_with_websocket(shop: Shop) -> Figures:
+    """Replace a container whose drain can only time out."""
+    with open_websocket(shop.site.address()):
+        return _update("2", shop)
+
+
 def _passes_soak(shop: Shop) -> bool:
     try:
         shop.update()
@@ -146,4 +153,5 @@ PLANS = {
     Step.BAD_RELEASE: Plan(partial(_update, "bad-basket")),
     Step.UPDATE_ONE: Plan(partial(_update, "2"), replicas=1),
     Step.ROLLBACK_ONE: Plan(partial(_update, "1"), replicas=1, release="2"),
+    Step.WEBSOCKET: Plan(_update_with_websocket, replicas=1),
 }

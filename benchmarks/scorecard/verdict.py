@@ -4,15 +4,9 @@ import math
 from enum import StrEnum
 
 from benchmarks.scorecard.figures import CANARY_PERCENT, Card, Count, Figures, Step
+from benchmarks.scorecard.limits import LIMITS, MAX_CANARY_ERROR, MAX_IMBALANCE
 
-MAX_IMBALANCE = 0.3
-MAX_CANARY_ERROR = 5
-"""In percentage points."""
-MAX_KILL_STALL = 5.0
 KILLS = {Step.KILL, Step.QUIET_KILL}
-LOSSY_STEPS = {Step.KILL, Step.BAD_RELEASE}
-"""No load balancer can save every request in these steps, so their losses are only compared."""
-
 COUNT_FACTOR = 2
 STANDARD_DEVIATIONS = 3
 TIME_FACTOR = 1.5
@@ -36,12 +30,14 @@ class Fault(StrEnum):
 
 def missed_goals(step: Step, figures: Figures) -> list[Fault]:
     """Return the figures that miss their goal, whatever the other site did."""
-    must_be_lossless = step not in LOSSY_STEPS
+    limits = LIMITS[step]
     must_stop_update = step is Step.BAD_RELEASE
     is_missed = {
-        Fault.FAILED_REQUESTS: must_be_lossless and figures.failed_requests.bad > 0,
-        Fault.BROKEN_PAGES: must_be_lossless and figures.broken_pages.bad > 0,
-        Fault.STALL: step in KILLS and figures.stall > MAX_KILL_STALL,
+        Fault.FAILED_REQUESTS: figures.failed_requests.bad > limits.failed_requests,
+        Fault.BROKEN_PAGES: figures.broken_pages.bad > limits.broken_pages,
+        Fault.TWO_TABS: figures.broken_in_two_tabs.bad > limits.broken_in_two_tabs,
+        Fault.STALL: figures.stall > limits.stall,
+        Fault.UPDATE_TIME: figures.update_seconds > limits.update_seconds,
         Fault.SHARES: figures.imbalance > MAX_IMBALANCE,
         Fault.CANARY_SHARE: _canary_error(figures) > MAX_CANARY_ERROR,
         Fault.UPDATE_RESULT: figures.is_update_stopped != must_stop_update,
@@ -52,7 +48,7 @@ def missed_goals(step: Step, figures: Figures) -> list[Fault]:
 
 
 def regressions(step: Step, ours: Figures, released: Figures) -> list[Fault]:
-    """Return the figures that are clearly worse than the release's, of those without a goal in every step."""
+    """Return the figures that are clearly worse than the release's, even if they are within their limits."""
     is_worse = {
         Fault.FAILED_REQUESTS: _is_more(ours.failed_requests, released.failed_requests),
         Fault.BROKEN_PAGES: _is_more(ours.broken_pages, released.broken_pages),

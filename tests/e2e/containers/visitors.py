@@ -94,11 +94,19 @@ class Visitor:
     """With `tls`, the visitor follows a redirect to port 443. A CDN fetches the files without cookies."""
 
     def __init__(
-        self, address, host="localhost", *, tls=None, uses_cdn=False, has_second_tab=False, post_seconds=0
+        self,
+        address,
+        host="localhost",
+        *,
+        tls=None,
+        uses_cdn=False,
+        has_second_tab=False,
+        post_seconds=0,
+        upload_bytes=0,
     ):
         self.address, self.host, self.tls = address, host, tls
         self.uses_cdn, self.has_second_tab = uses_cdn, has_second_tab
-        self.post_seconds = post_seconds
+        self.form = f"seconds={post_seconds}&upload={'x' * upload_bytes}"
         self.cookies = CookieJar()
         self.visits = []
         self.is_secure = False
@@ -146,9 +154,7 @@ class Visitor:
     def buy(self, visit: Visit) -> None:
         """Post the form of a loaded page, and record the visit."""
         token = re.search(r'value="(\w+)"', visit.page.body)
-        basket = token and self.request(
-            "/basket", f"csrfmiddlewaretoken={token[1]}&seconds={self.post_seconds}"
-        )
+        basket = token and self.request("/basket", f"csrfmiddlewaretoken={token[1]}&{self.form}")
         self.visits.append(visit._replace(basket=basket))
 
     def browse(self, stop: Event, rng: Random) -> None:

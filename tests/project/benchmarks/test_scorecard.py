@@ -68,6 +68,29 @@ def test_equal_or_better_figures_are_never_a_regression(ours, gain):
     assert regressions(Step.UPDATE, figures(ours), figures(ours + gain)) == []
 
 
+def test_28_lost_requests_fail_a_bad_release_whatever_the_last_release_lost():
+    card = {Step.BAD_RELEASE: Figures(failed_requests=Count(28, 2000), is_update_stopped=True)}
+    assert failed_steps(card, card) == [Step.BAD_RELEASE]
+
+
+@pytest.mark.parametrize("step", Step)
+def test_every_figure_has_a_fixed_limit_in_every_step(step):
+    many = Count(28, 100_000)
+    figures = Figures(
+        failed_requests=many,
+        broken_pages=many,
+        broken_in_two_tabs=many,
+        stall=30,
+        shares=(70, 30),
+        canary_share=30,
+        update_seconds=176,
+        is_update_stopped=step is not Step.BAD_RELEASE,
+        cache_misses=ONE,
+        changed_responses=ONE,
+    )
+    assert set(missed_goals(step, figures)) == set(Fault)
+
+
 def test_lucky_kill_of_the_release_is_not_our_regression():
     assert regressions(Step.KILL, Figures(stall=4), Figures(stall=0.1)) == []
 

@@ -73,7 +73,21 @@ def stock(_request):
     return JsonResponse({"apples": 3}, headers={"Cache-Control": "public, max-age=600"})
 
 
-urlpatterns = [path("", page), path("basket", basket), path("gallery", gallery), path("stock.json", stock)]
+def chat(request):
+    from simple_websocket import Server  # imported late, so that the shop starts sooner
+
+    websocket = Server.accept(request.META)
+    while message := websocket.receive():
+        websocket.send(message)
+
+
+urlpatterns = [
+    path("", page),
+    path("chat", chat),
+    path("basket", basket),
+    path("gallery", gallery),
+    path("stock.json", stock),
+]
 django = get_wsgi_application()
 
 
