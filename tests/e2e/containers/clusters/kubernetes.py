@@ -88,7 +88,8 @@ class KubernetesSite(Site):
     programs = ("kubectl", "kubelet", "kube-apiserver", "etcd", "coredns", "containerd", "ctr", "openssl")
 
     def start_cluster(self) -> None:
-        self._write_settings()
+        if not (self.nodes[0].folder / "kubeconfig").exists():
+            self._write_settings()
         self._start_control_plane()
         self._start_node()
 
@@ -125,7 +126,7 @@ class KubernetesSite(Site):
 
     def _start_node(self) -> None:
         (node,) = self.nodes
-        self.rig.ip(f"route add {PODS} via {node.address}")
+        self.rig.ip(f"route replace {PODS} via {node.address}")
         node.sh(f"""
             iptables -P FORWARD ACCEPT
             for key in {MACHINE_WIDE_SETTINGS}; do

@@ -14,7 +14,7 @@ from tests.e2e.containers.engine import ROOT, SHOWN_LOG_LINES, run
 from tests.e2e.containers.rig import DockerHost, Namespaces
 
 PROGRAMS = ROOT / ".peers/clusters/bin"
-CNI_PLUGINS = ROOT / ".peers/usr/lib/cni"
+CNI_PLUGINS = ROOT / ".peers/clusters/lib/cni"
 PATH = f"{PROGRAMS}:{os.environ['PATH']}"
 PAUSE_IMAGE = "registry.example/pause:1"
 CGROUPS = Path("/sys/fs/cgroup")
@@ -33,7 +33,8 @@ ISOLATION = """
         mkdir $path
         mount -t $type -o $options cgroup $path
     done <<<"$hierarchies"
-    mount -t tmpfs tmpfs /var/lib
+    mkdir -p {disk}
+    mount --bind {disk} /var/lib
     mount -t tmpfs tmpfs /var/log
     mount --make-rshared /"""
 
@@ -49,7 +50,7 @@ def missing(*programs: str) -> str:
 
 
 class Node(DockerHost):
-    """One node of a cluster. Its programs' settings and logs are in `folder`."""
+    """One node of a cluster. Its settings and logs are in `folder`, and /var/lib survives a power cut."""
 
     @property
     def folder(self) -> Path:
@@ -72,12 +73,13 @@ class Node(DockerHost):
 
     def _create_namespaces(self, setup: str) -> Namespaces:
         for cgroup in self._cgroups():
-            cgroup.mkdir()
+            cgroup.mkdir(exist_ok=True)
         for name in ("cpuset.cpus", "cpuset.mems"):
             (CGROUPS / "cpuset" / self.cgroup / name).write_text((CGROUPS / "cpuset" / name).read_text())
         (CGROUPS / "memory" / self.cgroup / "memory.limit_in_bytes").write_text(MEMORY_LIMIT)
         parent = [*self._join_cgroups(), *self._rig.switch.enter("mount"), "unshare", "--cgroup", "--ipc"]
-        return Namespaces(setup + ISOLATION, parent)
+        disk = self._rig.folder / "disks" / f"{self.name}-lib"
+        return Namespaces(setup + ISOLATION.format(disk=disk), parent)
 
     def start(self, command: str, *, manages_cgroups: bool = False) -> None:
         """Start a daemon, which ends with the node.

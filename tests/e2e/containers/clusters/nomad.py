@@ -47,6 +47,22 @@ plugin "docker" {{
   }}
 }}
 """
+BRIDGE = f"""#!/bin/sh
+[ -z "$CNI_COMMAND" ] || exec {CNI_PLUGINS}/bridge
+echo CNI bridge plugin v1.3.0
+"""
+
+
+def install_plugins(node: Node) -> str:
+    """Return a directory of CNI plugins in which `bridge` prints its version, as the official build does.
+
+    Nomad repairs a network after a reboot only if it sees 1.3.0 or later. conda-forge's build says "unknown".
+    """
+    folder = node.folder / "cni"
+    node.sh(f"mkdir -p {folder}; ln -sf {CNI_PLUGINS}/* {folder}; rm {folder}/bridge")
+    (folder / "bridge").write_text(BRIDGE)
+    (folder / "bridge").chmod(0o755)
+    return str(folder)
 
 
 class NomadSite(Site):
@@ -69,7 +85,7 @@ class NomadSite(Site):
             address=node.address,
             is_server=is_server,
             server=server.address,
-            cni=CNI_PLUGINS,
+            cni=install_plugins(node),
             pause=PAUSE_IMAGE,
         )
         (node.folder / "nomad.hcl").write_text(text)

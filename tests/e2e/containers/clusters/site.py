@@ -43,7 +43,7 @@ class Site(ABC):
 
     @abstractmethod
     def start_cluster(self) -> None:
-        """Start the orchestrator, and wait until it accepts work."""
+        """Start the orchestrator after a boot of the nodes, and wait until it accepts work."""
 
     @abstractmethod
     def push_command(self) -> str:
