@@ -75,6 +75,18 @@ def healthy_servers(balancer: Host) -> int:
     return len(re.findall(r"web-\d.* UP\b", balancer.sh("gossip-lb status")))
 
 
+def follow_tutorial(balancer: Host, webs: list[Host]) -> None:
+    """Follow the tutorial until both hosts are in rotation."""
+    on_webs, on_balancer = blocks(TUTORIAL, "Install the packages")
+    commands = {web: [*blocks(TUTORIAL, "Start the application"), on_webs] for web in webs}
+    commands[balancer] = [on_balancer]
+    in_parallel(lambda host: type_on([host], *commands[host]), commands)
+    type_on([balancer], *blocks(TUTORIAL, "Create the key"))
+    type_on([balancer], *blocks(TUTORIAL, "Start the load balancer"))
+    type_on(webs, *blocks(TUTORIAL, "Add the application hosts"))
+    eventually(lambda: healthy_servers(balancer) == 2, what="both hosts are UP")
+
+
 class ReferenceSite:
     """The hosts of the tutorial, and Pebble. The methods follow the manual and are called in their order."""
 
@@ -112,17 +124,6 @@ class ReferenceSite:
     def browser(self, target: Host | str) -> Browser:
         """Return a client of a load balancer or an address. The client trusts Pebble's certificates."""
         return Browser(target if isinstance(target, str) else target.address, self._root)
-
-    def start_shop(self) -> None:
-        """Follow the tutorial until both hosts are in rotation."""
-        on_webs, on_balancer = blocks(TUTORIAL, "Install the packages")
-        commands = {web: [*blocks(TUTORIAL, "Start the application"), on_webs] for web in self.webs}
-        commands[self.balancer] = [on_balancer]
-        in_parallel(lambda host: type_on([host], *commands[host]), commands)
-        type_on([self.balancer], *blocks(TUTORIAL, "Create the key"))
-        type_on([self.balancer], *blocks(TUTORIAL, "Start the load balancer"))
-        type_on(self.webs, *blocks(TUTORIAL, "Add the application hosts"))
-        eventually(lambda: healthy_servers(self.balancer) == 2, what="both hosts are UP")
 
     def start_api(self) -> None:
         """Start the WebSocket application on both hosts, advertise it, and make Django trust the proxy."""

@@ -17,7 +17,15 @@ from tests.e2e.containers.engine import docker
 from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import INSTALL_TIMEOUT
 from tests.e2e.containers.reference_clients import RATE, WebSocket, ping_redis
-from tests.e2e.containers.reference_site import BLOG, LIVE, ReferenceSite, append, dual_stack_hosts, type_on
+from tests.e2e.containers.reference_site import (
+    BLOG,
+    LIVE,
+    ReferenceSite,
+    append,
+    dual_stack_hosts,
+    follow_tutorial,
+    type_on,
+)
 from tests.e2e.https.manual import ACME_CLIENTS, API, HAPROXY, SHOP, TUTORIAL, blocks
 from tests.support.certificates import issue
 from tests.support.waiting import eventually
@@ -163,7 +171,7 @@ def check_failover(site: ReferenceSite, balancers: list[Host], addresses: list[s
 
 
 def test_manual_gives_a_site_that_survives_a_load_balancer(site: ReferenceSite, show) -> None:
-    site.start_shop()
+    follow_tutorial(site.balancer, site.webs)
     status, request, output = blocks(TUTORIAL, "Send a request")
     site.balancer.sh(status)
     assert sorted(site.balancer.sh(request).splitlines()) == output.splitlines()
@@ -233,7 +241,7 @@ def check_dry_run(site: ReferenceSite) -> None:
 @pytest.mark.soak
 def test_two_balancers_drop_no_request_and_keep_an_idle_websocket_open(site: ReferenceSite) -> None:
     start, first = time.monotonic(), site.balancer
-    site.start_shop()
+    follow_tutorial(site.balancer, site.webs)
     log.info("the tutorial's site serves after %.0f s", time.monotonic() - start)
     site.start_api()
     site.configure_https()

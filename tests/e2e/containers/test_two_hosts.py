@@ -1,72 +1,27 @@
 """Follows "Run on several hosts" in docs/howto/containers.md: a load balancer, and two hosts with labels."""
 
 import logging
-import shutil
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.build import build_agent
-from tests.e2e.containers.engine import BASES, ROOT, EngineError, Images
-from tests.e2e.containers.readme_site import SETTINGS
-from tests.e2e.containers.rig import NEEDS_RIG, DockerHost, Rig, docker_hosts
-from tests.e2e.containers.swarm import APPLICATION, COMPOSE_PAGE
+from tests.e2e.containers.engine import EngineError, Images
+from tests.e2e.containers.labelled_site import LabelledSite
+from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
+from tests.e2e.containers.swarm import COMPOSE_PAGE
 from tests.e2e.https.manual import SHOP, blocks
 from tests.support.certificates import ROOT_CA, issue
-from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, NEEDS_RIG, pytest.mark.soak, pytest.mark.timeout(1800)]
 log = logging.getLogger(__name__)
 
-PAGE = "howto/containers.md"
-RATE = 15
-
-
-class LabelledSite:
-    """Three hosts, each with its own directory in `home`."""
-
-    def __init__(self, rig: Rig, home: Path, docker_config: str) -> None:
-        self.rig, self.home, self._docker_config = rig, home, docker_config
-        self.balancer, *self.servers = rig.hosts
-
-    def type(self, host: DockerHost, commands: str) -> str:
-        return self.rig.type(host, commands, self.home / host.name, self._docker_config)
-
-    def update(self, host: DockerHost, fault: str) -> None:
-        self.type(host, f"docker build -t shop:2 --build-arg FAULT={fault} {APPLICATION}")
-        self.type(host, *blocks(PAGE, "Deploy a new version"))
-
-    def containers(self) -> set[str]:
-        return {name for host in self.servers for name in host.docker("ps", "-qf", "name=-web-").split()}
-
-    def all_serve(self) -> bool:
-        responses = self.type(self.balancer, "curl -fs 'http://10.0.0.1/?[1-8]'")
-        return all(name in responses for name in self.containers())
-
-    def load(self) -> Load:
-        return Load(
-            [self.balancer.address], [Traffic(each, RATE, Http(each, port=80)) for each in ("GET", "POST")]
-        )
-
 
 @pytest.fixture(scope="module")
 def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabelledSite]:
-    start_balancer, start_server = blocks(PAGE, "Run on several hosts")
     with docker_hosts(1, 2, 3) as rig:
         made = LabelledSite(rig, tmp_path_factory.mktemp("home"), compose_v2)
-        for host in rig.hosts:
-            shutil.copytree(ROOT / "deploy/compose", made.home / host.name)
-            made.type(host, f"install -m 640 {images.key} gossip.key")
-        made.balancer.load(f"{images.prefix}-haproxy", prefix=images.prefix)
-        (made.home / made.balancer.name / "lb").mkdir()
-        (made.home / made.balancer.name / "lb/lb.toml").write_text(SETTINGS)
-        made.type(made.balancer, start_balancer)
-        for host in made.servers:
-            host.load(BASES[1], build_agent(images), prefix=images.prefix)
-            made.type(host, f"docker build -t shop:1 {APPLICATION}\n{start_server}")
-        eventually(made.all_serve, 120, "both hosts serve")
+        made.start(images)
         yield made
 
 

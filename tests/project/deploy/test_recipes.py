@@ -5,11 +5,14 @@ import re
 import pytest
 import yaml
 
-from tests.e2e.https.manual import blocks
+from tests.e2e.https.manual import TUTORIAL, blocks
 from tests.support.paths import ROOT
 
 GRACE_PERIOD, SLOW_POST, SHUTDOWN = 5, 7, 5
 """Seconds for the files of the last pages, for the last request, and for the application's exit."""
+STOP_TIMEOUT = (
+    r'stop_grace_period|task "web" \{[^{]*kill_timeout|terminationGracePeriodSeconds|TimeoutStopSec'
+)
 
 
 def files(*patterns: str) -> str:
@@ -28,6 +31,7 @@ def kubernetes() -> str:
 
 
 README_SETTINGS = blocks("../README.md", "Start the site")[2]
+TUTORIAL_STEPS = re.findall("(?m)^## (.*)", files("docs/tutorial.md"))
 RECIPES = {
     "readme": [code("../README.md", "Start the site", "Deploy a release")],
     "production": [files("examples/production/**/*.*")],
@@ -37,7 +41,7 @@ RECIPES = {
         code("howto/containers.md", "Run on several hosts", "Deploy a new version"),
         README_SETTINGS,
     ],
-    "hosts": [files("docs/tutorial.md")],
+    "hosts": [code(TUTORIAL, *TUTORIAL_STEPS), files("deploy/systemd/gossip-agent.service")],
     "swarm": [files("deploy/swarm/stack.yaml", "docs/howto/swarm.md"), README_SETTINGS],
     "nomad": [files("deploy/nomad/*"), code("howto/nomad.md", "Write the settings", "Start the site")],
     "kubernetes": [kubernetes()],
@@ -45,11 +49,9 @@ RECIPES = {
 """What a reader copies and types."""
 
 OTHERS = "others"
-LIMIT = ()
-"""The recipe does not give the guarantee."""
 NAMED_BY_VARIABLE = (r"GOSSIP_LB_CONFIG: .?\$\{LB_CONFIG", "LB_CONFIG=/etc/gossip/lb.toml")
 NEEDS = {
-    "a page keeps its files": {OTHERS: ['page_cookie = "gossip_page"'], "hosts": LIMIT},
+    "a page keeps its files": {OTHERS: ['page_cookie = "gossip_page"']},
     "a broken release stops without visitors": {
         OTHERS: [r"update web --check \S+ --soak"],
         "sidecar": ['health_check = "/"', "gossip ready"],
@@ -63,7 +65,6 @@ NEEDS = {
         "labels": NAMED_BY_VARIABLE,
         "swarm": NAMED_BY_VARIABLE,
         "nomad": [r"GOSSIP_LB_CONFIG\b.*/lb.toml", 'lb_config += "lb.toml"'],
-        "hosts": LIMIT,
     },
     "the application sees the client's address": {
         OTHERS: ['"80:8080"'],
@@ -75,8 +76,13 @@ NEEDS = {
     },
 }
 """The patterns that each recipe must contain for each guarantee."""
-DRAINING_COMMANDS = {"labels": "./update web", "hosts": "gossip deploy"}
-"""These recipes drain with a command, because the application's stop signal bypasses the agent."""
+DRAINS = {
+    "sidecar": "stop $1-agent &&",
+    "labels": "./update web",
+    "hosts": "Before=gossip-agent.service",
+    "kubernetes": "gossip, leave",
+}
+"""What starts the drain in the recipes in which the application's stop signal bypasses the agent."""
 
 
 def text_of(recipe: str) -> str:
@@ -96,14 +102,18 @@ def test_recipe_has_the_settings_of_the_guarantee(recipe, guarantee):
     assert [pattern for pattern in patterns if not re.search(pattern, text_of(recipe))] == []
 
 
-@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("recipe", DRAINS)
+def test_application_is_drained_before_its_stop_signal(recipe):
+    assert DRAINS[recipe] in text_of(recipe)
+
+
+# With labels, no agent leaves when a container stops.
+@pytest.mark.parametrize("recipe", [name for name in RECIPES if name != "labels"])
 def test_planned_stop_has_time_for_a_slow_post(recipe):
-    if recipe in DRAINING_COMMANDS:
-        assert DRAINING_COMMANDS[recipe] in text_of(recipe)
-        return
-    drain = seconds(recipe, "GOSSIP_LEAVE_TIMEOUT")
+    drain = seconds(recipe, "GOSSIP_LEAVE_TIMEOUT|leave_timeout")
     assert drain > GRACE_PERIOD + SLOW_POST
-    assert seconds(recipe, "stop_grace_period|kill_timeout|terminationGracePeriodSeconds") >= drain + SHUTDOWN
+    stop = seconds(recipe, STOP_TIMEOUT)
+    assert stop >= drain + SHUTDOWN
 
 
 @pytest.mark.parametrize("recipe", ["swarm", "nomad", "kubernetes"])
@@ -120,7 +130,19 @@ def test_docker_can_restart_every_container_by_itself():
             assert service.get("network_mode") in (None, "host")
 
 
+def test_systemd_restarts_the_application_after_a_boot_and_after_every_crash():
+    assert "enable --now shop" in text_of("hosts")
+    assert "Restart=always" in text_of("hosts")
+    assert seconds("hosts", "RestartSec") > 2  # by default, systemd allows five starts in 10 s
+
+
 def test_no_template_keeps_querying_the_nomad_servers():
     templates = re.findall(r"template \{\s+data += local\.(.*?)\}", text_of("nomad"), re.DOTALL)
     assert templates
     assert all(re.search("once += true", template) for template in templates)
+
+
+def test_new_seeds_restart_no_nomad_task():
+    templates = re.findall(r"local\.seeds[^}]*", text_of("nomad"))
+    assert templates
+    assert all('change_mode = "noop"' in template for template in templates)

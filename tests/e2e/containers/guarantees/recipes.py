@@ -1,21 +1,32 @@
-"""The manual's recipes behind one interface. Each runs the application in shop/ on its own Docker hosts."""
+"""The manual's recipes behind one interface. Each runs the application in shop/ on its own hosts."""
 
+import os
 import re
 import shutil
+import socket
+import sys
 from abc import ABC, abstractmethod
-from contextlib import nullcontext
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
-from tests.e2e.containers.build import build_agent, build_dockerfile
+import pytest
+
+from tests.e2e.containers.build import PREFIX, build_agent, build_dockerfile, build_reference_host
 from tests.e2e.containers.clusters.kubernetes import KubernetesSite
-from tests.e2e.containers.clusters.node import Node
+from tests.e2e.containers.clusters.node import Node, missing
 from tests.e2e.containers.clusters.nomad import NomadSite
 from tests.e2e.containers.clusters.site import Site
-from tests.e2e.containers.engine import BASES, ROOT, Images
+from tests.e2e.containers.engine import BASES, ROOT, SHOWN_LOG_LINES, docker
+from tests.e2e.containers.hosts import Host, hosts
+from tests.e2e.containers.labelled_site import LabelledSite
+from tests.e2e.containers.package_harness import FOLDER
 from tests.e2e.containers.readme_site import DEPLOY, write_plain_shop
-from tests.e2e.containers.rig import DockerHost, Rig
-from tests.e2e.containers.swarm import APPLICATION, SwarmSite
-from tests.e2e.https.manual import blocks
+from tests.e2e.containers.reference_site import append, follow_tutorial, type_on
+from tests.e2e.containers.rig import DockerHost, docker_hosts
+from tests.e2e.containers.swarm import APPLICATION, SwarmSite, wait_until
+from tests.e2e.containers.visitors import Visitor
+from tests.e2e.https.manual import SHOP, TUTORIAL, blocks
 
 CONTAINERS, SWARM, PRODUCTION = "howto/containers.md", "howto/swarm.md", "../examples/production/README.md"
 PASSWORD = 'basic_auth = "ann:{{ sesame"\nbasic_auth_paths = ["/admin"]\n'
@@ -34,17 +45,17 @@ def add_password(settings: Path) -> None:
 class Recipe(ABC):
     """A site with a password on /admin, and a load balancer on the first host."""
 
-    host_numbers: tuple[int, ...] = (1,)
-    host_kind = DockerHost
-    programs: tuple[str, ...] = ()
+    hosts: Sequence[DockerHost | Host]
+    client_address: str
+    settings: str
+    """The path of lb.toml on the first host."""
     replicas = 3
     rejection = "not ready"
     """What the failed deploy of a broken release prints."""
 
-    def __init__(self, rig: Rig, home: Path, images: Images, docker_config: str) -> None:
-        self.rig, self.home, self.images, self.docker_config = rig, home, images, docker_config
-        self.folder = home / "shop"
-        self.settings = str(self.folder / "lb/lb.toml")
+    @abstractmethod
+    def boot(self, request: pytest.FixtureRequest) -> AbstractContextManager[None]:
+        """Return a context in which the hosts exist."""
 
     @abstractmethod
     def start(self) -> None:
@@ -57,9 +68,123 @@ class Recipe(ABC):
     def recover(self) -> None:  # noqa: B027 - most recipes need no step
         """Do what the manual says after a failed deploy."""
 
+    @abstractmethod
     def replace_balancer(self) -> None:
         """Replace the first host's load balancer with one that reads `settings`."""
+
+    @abstractmethod
+    def cut_power(self) -> None:
+        """Cut the power of all hosts, and boot them again."""
+
+    @abstractmethod
+    def on_balancer(self, command: str) -> str:
+        """Run a command next to a load balancer's agent, and return the output."""
+
+    @abstractmethod
+    def visitor(self, host: int = 0) -> AbstractContextManager[Visitor]:
+        """Return a context with a new visitor of the load balancer on ``hosts[host]``."""
+
+
+class Orchestrated(Recipe):
+    @abstractmethod
+    def lose_server(self) -> None:
+        """Leave the orchestrator without a working server, for good."""
+
+
+class Hosts(Recipe):
+    """The tutorial. The application in shop/ replaces Django, and adds its release to the host's name."""
+
+    replicas = 2
+    settings = "/etc/gossip/lb.toml"
+    rejection = "exit code 124"
+
+    @contextmanager
+    def boot(self, request: pytest.FixtureRequest) -> Iterator[None]:
+        mount = ("-v", f"{request.getfixturevalue('packages')}:{FOLDER}:ro")
+        with hosts(f"{PREFIX}-{os.getpid()}-tutorial", build_reference_host()) as made:
+            self.hosts = [made.boot(name, *mount) for name in ("lb-1", "web-1", "web-2")]
+            self.balancer, *self.webs = self.hosts
+            self._addresses = [host.address for host in self.hosts]
+            with socket.create_connection((self.balancer.address, 22)) as connection:
+                self.client_address = connection.getsockname()[0]
+            yield
+            for host in self.hosts:
+                sys.stdout.write(host.sh(f"journalctl -n {SHOWN_LOG_LINES} -u 'gossip-*' -u shop"))
+
+    def start(self) -> None:
+        follow_tutorial(self.balancer, self.webs)
+        source = (APPLICATION / "app.py").read_text()
+        source = source.replace("8000", "8001").replace("gethostname()", "gethostname() + FAULT")
+        unit = r"s|^ExecStart=.*|ExecStart=python3 app.py\nWorkingDirectory=/srv|"
+        type_on(
+            self.webs,
+            append("/srv/app.py", source),
+            f"sed -i '{unit}' /etc/systemd/system/shop.service",
+            "systemctl daemon-reload; systemctl restart shop",
+        )
+        self.balancer.sh(f"printf %s '{PASSWORD}' | sed -i '/lb.backend.shop/r /dev/stdin' {self.settings}")
+        self.replace_balancer()
+
+    def deploy(self, release: str) -> None:
+        (commands,) = blocks(TUTORIAL, "Deploy a new version")
+        change = rf"""'s/^FAULT = .*/FAULT = \"{release}\"/' /srv/app.py"""
+        commands = commands.replace("'s/version 1/version 2/' /srv/shop/shop/urls.py", change)
+        type_on([self.balancer], commands.replace("v2", f"v{release}").replace("|| break", "|| exit"))
+
+    def recover(self) -> None:
+        self.deploy("2")
+
+    def replace_balancer(self) -> None:
+        self.balancer.sh("systemctl restart haproxy gossip-lb")
+
+    def cut_power(self) -> None:
+        docker("kill", *(host.id for host in self.hosts))
+        for host in self.hosts:  # in this order, Docker gives each host its old address
+            docker("start", host.id)
+
+    def on_balancer(self, command: str) -> str:
+        return self.balancer.sh(command)
+
+    @contextmanager
+    def visitor(self, host: int = 0) -> Iterator[Visitor]:
+        yield Visitor((self._addresses[host], 80), SHOP)
+
+
+class DockerRecipe(Recipe):
+    """A recipe for Docker hosts. The commands are typed in `folder` on the first host."""
+
+    host_numbers: tuple[int, ...] = (1,)
+    host_kind = DockerHost
+    programs: tuple[str, ...] = ()
+    folder_name = "shop"
+
+    @contextmanager
+    def boot(self, request: pytest.FixtureRequest) -> Iterator[None]:
+        if self.programs and (reason := missing(*self.programs)):
+            pytest.skip(reason)
+        self.images = request.getfixturevalue("images")
+        self.docker_config = request.getfixturevalue("compose_v2")
+        self.home = request.getfixturevalue("tmp_path_factory").mktemp("home")
+        self.folder = self.home / self.folder_name
+        self.settings = str(self.folder / "lb/lb.toml")
+        with docker_hosts(*self.host_numbers, kind=self.host_kind) as self.rig:
+            self.hosts, self.client_address = self.rig.hosts, self.rig.gateway
+            yield
+
+    def replace_balancer(self) -> None:
         self.type("docker compose up -d --force-recreate haproxy")
+
+    def cut_power(self) -> None:
+        self.rig.on_all_hosts(DockerHost.power_off)
+        self.rig.on_all_hosts(DockerHost.power_on)
+
+    def on_balancer(self, command: str) -> str:
+        return self.type(f"docker exec $(docker ps -qf name=haproxy) {command}")
+
+    @contextmanager
+    def visitor(self, host: int = 0) -> Iterator[Visitor]:
+        with self.rig.on_switch():
+            yield Visitor((self.hosts[host].address, 80), SHOP)
 
     def type(self, commands: str) -> str:
         return self.rig.type(self.rig.hosts[0], commands, self.folder, self.docker_config)
@@ -76,7 +201,7 @@ def build_without_agent(release: str) -> str:
     return f"docker build -t shop:{release} --build-arg FAULT={release} {APPLICATION}\n"
 
 
-class Readme(Recipe):
+class Readme(DockerRecipe):
     def start(self) -> None:
         write_plain_shop(self.folder)
         add_password(Path(self.settings))
@@ -88,7 +213,7 @@ class Readme(Recipe):
         self.type(DEPLOY)
 
 
-class Production(Recipe):
+class Production(DockerRecipe):
     """Without HTTPS, which test_production_example.py covers."""
 
     def start(self) -> None:
@@ -108,7 +233,7 @@ class Production(Recipe):
         self.type(re.sub("(?<=[=:])2", release, *blocks(PRODUCTION, "Deploy a release")))
 
 
-class Sidecar(Recipe):
+class Sidecar(DockerRecipe):
     replicas = 2
     _START, _DEPLOY = blocks(CONTAINERS, "Run the agent as a sidecar")
 
@@ -128,7 +253,23 @@ class Sidecar(Recipe):
         self.type(f"{function}. ./.env; replace web-1 $WEB_IMAGE")
 
 
-class Swarm(Recipe):
+class Labels(DockerRecipe):
+    host_numbers = (1, 2, 3)
+    folder_name = "host-1"
+    replicas = 2
+
+    def start(self) -> None:
+        self.site = LabelledSite(self.rig, self.home, self.docker_config)
+        self.site.start(self.images)
+        add_password(Path(self.settings))
+        self.replace_balancer()
+
+    def deploy(self, release: str) -> None:
+        for host in self.site.servers:
+            self.site.update(host, release)
+
+
+class Swarm(DockerRecipe, Orchestrated):
     host_numbers = (1, 2, 3)
     rejection = "Loaded image"  # the last output of the page's commands
 
@@ -152,8 +293,14 @@ class Swarm(Recipe):
     def replace_balancer(self) -> None:
         self.type("docker ps -q -f name=shop_haproxy | xargs -r docker stop")
 
+    def lose_server(self) -> None:
+        """Block the managers' port, so that they lose their quorum. Each Docker daemon is a manager."""
+        for host in self.hosts:
+            host.sh("iptables -I INPUT -p tcp --dport 2377 -j REJECT --reject-with tcp-reset")
+        wait_until(lambda: "not have a leader" in self.type("docker node ls 2>&1 || true"), "no leader")
 
-class Cluster(Recipe):
+
+class Cluster(DockerRecipe, Orchestrated):
     host_kind = Node
     site_kind: type[Site]
     server: str
@@ -177,6 +324,13 @@ class Cluster(Recipe):
     def replace_balancer(self) -> None:
         self.site.type(*self.site.blocks("Scale"))  # which applies any change of the settings
 
+    def cut_power(self) -> None:
+        super().cut_power()
+        self.site.start_cluster()
+
+    def lose_server(self) -> None:
+        self.hosts[0].kill(self.server)
+
 
 class Nomad(Cluster):
     site_kind, host_numbers, programs = NomadSite, NomadSite.node_numbers, NomadSite.programs
@@ -189,5 +343,8 @@ class Kubernetes(Cluster):
     rejection = "exceeded its progress deadline"
     server = "kube-apiserver"
 
+    def on_balancer(self, command: str) -> str:
+        return self.site.type(f"kubectl exec service/site -- {command}")
 
-RECIPES = (Readme, Production, Sidecar, Swarm, Nomad, Kubernetes)
+
+RECIPES = (Readme, Production, Sidecar, Labels, Hosts, Swarm, Nomad, Kubernetes)

@@ -1,5 +1,6 @@
 """Each guarantee in deploy/README.md, with each recipe. The tests of one recipe share a site."""
 
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -9,14 +10,13 @@ from functools import partial
 
 import pytest
 
-from tests.e2e.containers.clusters.node import missing
 from tests.e2e.containers.engine import EngineError
-from tests.e2e.containers.guarantees.recipes import RECIPES, Cluster, Recipe, Sidecar, Swarm
-from tests.e2e.containers.rig import NEEDS_RIG, DockerHost, docker_hosts
+from tests.e2e.containers.guarantees.recipes import RECIPES, Hosts, Orchestrated, Recipe, Sidecar, Swarm
+from tests.e2e.containers.rig import NEEDS_RIG
 from tests.e2e.containers.shop.app import DATABASE_OUTAGE
-from tests.e2e.containers.swarm import wait_until
+from tests.e2e.containers.swarm import TIMEOUT, wait_until
 from tests.e2e.containers.visitors import MAX_FILE_DELAY, Response, Visitor
-from tests.e2e.https.manual import SHOP
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.docker,
@@ -30,23 +30,29 @@ VISIT_INTERVAL = 0.5
 """Seconds. The visits stay below the production example's rate limit."""
 SERVER_OUTAGE = 7 * 60
 """Seconds. Nomad's templates give up after five minutes."""
+CRASH_LOOP = 45
+"""Seconds for which each new process of the application is killed."""
+MIN_CRASHES = 3
+"""For each replica. Nomad gives up an allocation after its third crash."""
+KILL_APPLICATIONS = r"""
+    for pid in $(grep -lsaP '^python3\x00app\.py\x00$' /proc/[0-9]*/cmdline | cut -d/ -f3); do
+        if kill -KILL $pid; then echo $pid; fi
+    done"""
+"""Each host has its own PID namespace, so its /proc lists only the processes of this site."""
 
 
 @pytest.fixture(scope="module", params=RECIPES, ids=lambda kind: kind.__name__.lower())
-def recipe(request, images, compose_v2, tmp_path_factory) -> Iterator[Recipe]:
-    kind = request.param
-    if kind.programs and (reason := missing(*kind.programs)):
-        pytest.skip(reason)
-    with docker_hosts(*kind.host_numbers, kind=kind.host_kind) as rig:
-        made = kind(rig, tmp_path_factory.mktemp("home"), images, compose_v2)
+def recipe(request) -> Iterator[Recipe]:
+    made = request.param()
+    with made.boot(request):
         made.start()
         wait_for_all_servers(made)
         yield made
 
 
 def get(recipe: Recipe, path: str = "/", host: int = 0) -> Response:
-    with recipe.rig.on_switch():
-        return Visitor((recipe.rig.hosts[host].address, 80), SHOP).request(path)
+    with recipe.visitor(host) as visitor:
+        return visitor.request(path)
 
 
 def servers(recipe: Recipe) -> set[str]:
@@ -64,10 +70,23 @@ def wait_for_all_servers(recipe: Recipe) -> None:
     wait_until(lambda: len(servers(recipe)) == recipe.replicas, "all replicas serve")
 
 
+def wait_for_return(recipe: Recipe) -> float:
+    """Wait until all replicas are members and serve, and return how many seconds that took.
+
+    The last haproxy.cfg may still be right, so requests alone do not show that the agents are back.
+    """
+
+    def are_back() -> bool:
+        members = recipe.on_balancer("gossip members -status alive")
+        advertising = re.findall(r"(svc\.web|svc\.shop|role=backend).*", members)
+        return len(advertising) == recipe.replicas == len(servers(recipe))
+
+    return wait_until(are_back, lambda: recipe.on_balancer("gossip-lb status || true"))
+
+
 def visit(recipe: Recipe) -> str:
     """Load a page and a late script, send a POST of 7 s, and return what went wrong or "ok"."""
-    visitor = Visitor((recipe.rig.hosts[0].address, 80), SHOP)
-    with recipe.rig.on_switch():
+    with recipe.visitor() as visitor:
         page = visitor.request("/")
         time.sleep(MAX_FILE_DELAY)
         script = visitor.request("/site.js")
@@ -90,7 +109,7 @@ def visits_during(recipe: Recipe, action: Callable[[], object]) -> Counter[str]:
 
 
 def test_application_sees_the_address_of_the_client(recipe):
-    assert get(recipe).headers["X-Client"] == recipe.rig.gateway
+    assert get(recipe).headers["X-Client"] == recipe.client_address
 
 
 def test_update_finishes_slow_posts_and_keeps_the_files_of_each_page(recipe, show):
@@ -111,10 +130,10 @@ def test_release_that_answers_500_stops_without_visitors(recipe):
 
 
 def test_missing_settings_file_removes_no_password(recipe):
-    host = recipe.rig.hosts[0]
+    host = recipe.hosts[0]
     host.sh(f"mv {recipe.settings} {recipe.settings}.away")
     try:
-        with suppress(EngineError):  # Nomad and Kubernetes reject the change
+        with suppress(EngineError):  # systemd, Nomad and Kubernetes report an error
             recipe.replace_balancer()
         statuses = set()
         for _ in range(20):  # a new load balancer serves its last configuration at first
@@ -146,7 +165,7 @@ def test_database_outage_kills_no_task(recipe):
 def test_drain_of_a_load_balancers_host_finishes_slow_posts(recipe):
     if not isinstance(recipe, Swarm):
         pytest.skip("only the page for Swarm drains such a host")
-    host = recipe.rig.hosts[1]
+    host = recipe.hosts[1]
     with recipe.rig.on_switch(), ThreadPoolExecutor(100) as pool:
         posts = []
         for number in range(40):
@@ -161,26 +180,46 @@ def test_drain_of_a_load_balancers_host_finishes_slow_posts(recipe):
     assert {status for status in statuses if "Refused" not in str(status)} == {200}, statuses
 
 
-def test_all_servers_return_after_a_power_cut(recipe):
-    if isinstance(recipe, Cluster):
-        pytest.skip("a node of the rig keeps no state")
+def test_reboot_of_an_application_host_finishes_slow_posts(recipe):
+    if not isinstance(recipe, Hosts):
+        pytest.skip("only the tutorial drains a host that shuts down")
+
+    def reboot() -> None:
+        visit(recipe)  # meanwhile, other visitors start their POSTs
+        recipe.webs[0].reboot()
+
+    visits = visits_during(recipe, reboot)
+    wait_for_return(recipe)
+    assert set(visits) == {"ok"}, visits
+
+
+def test_all_servers_return_after_a_crash_loop(recipe, show):
+    crashes, end = 0, time.monotonic() + CRASH_LOOP
+
+    def has_crashed_enough() -> bool:
+        nonlocal crashes
+        crashes += sum(len(host.sh(KILL_APPLICATIONS).split()) for host in recipe.hosts)
+        return crashes >= MIN_CRASHES * recipe.replicas and time.monotonic() > end
+
+    eventually(has_crashed_enough, TIMEOUT, "the application keeps being restarted", interval=0.5)
+    show(f"{crashes} crashes, back after {wait_for_return(recipe):.0f} s")
+
+
+def test_all_servers_return_after_a_power_cut(recipe, show):
     for _ in range(10 if isinstance(recipe, Sidecar) else 1):  # a sidecar could depend on the start order
-        recipe.rig.on_all_hosts(DockerHost.power_off)
-        recipe.rig.on_all_hosts(DockerHost.power_on)
-        # The last haproxy.cfg may still be right, so requests alone do not show that the agents are back.
-        members = "docker exec $(docker ps -qf name=haproxy) gossip members -status alive"
-        wait_until(lambda each=members: recipe.type(each).count("svc.web") == recipe.replicas, members)
-        wait_for_all_servers(recipe)
+        recipe.cut_power()
+        show(f"back after {wait_for_return(recipe):.0f} s")
 
 
 def test_site_outlives_the_server_of_its_orchestrator(recipe, show):
     """This test comes last, because the server stays down."""
-    if not isinstance(recipe, Cluster):
-        pytest.skip("the recipe has no separate server")
+    if not isinstance(recipe, Orchestrated):
+        pytest.skip("the recipe has no orchestrator")
     before = servers(recipe)
-    recipe.rig.hosts[0].kill(recipe.server)
+    recipe.lose_server()
     visits = visits_during(recipe, partial(time.sleep, SERVER_OUTAGE))
     show(visits)
     assert set(visits) == {"ok"}
     assert servers(recipe) == before
-    assert get(recipe, host=-1).status == 200
+    if len(recipe.hosts) > 1:
+        assert get(recipe, host=1).status == 200
