@@ -71,6 +71,7 @@ async def test_check_fails_for_a_busy_port_in_the_own_file_and_for_its_deletion(
         assert "is gone: restore it" in (await scene.reload(**FLAGS)).rejected
 
 
+@pytest.mark.needs("local_disk")
 @pytest.mark.trio
 async def test_a_file_is_not_replaced_while_its_writer_has_it_open(site: HAProxySite, caplog) -> None:
     text = write(site)
