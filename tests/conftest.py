@@ -17,7 +17,7 @@ import trio
 from hypothesis import HealthCheck, settings
 
 from tests.support import abilities, profile
-from tests.support.isolation import enter_private_network, keep_one_system_ca
+from tests.support.isolation import enter_private_network, keep_one_system_ca, skip_reverse_lookups
 from tests.support.levels import UNIT_TESTS, Level, level_of, parse_levels, possible_levels
 from tests.support.shares import SHARES, share_of
 from tests.support.virtual_time import clock_that_waits_for_threads
@@ -63,6 +63,7 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.getoption("--isolate"):
         enter_private_network()
         keep_one_system_ca()
+    skip_reverse_lookups()
     _restore_signals()
     profile.install()
     for name in [name for name in os.environ if name.startswith(("GOSSIP_", "SERF_", "PYTHONUNBUFFERED"))]:

@@ -42,10 +42,10 @@ def _has_net_admin() -> bool:
 
 def _has_local_disk() -> bool:
     """FUSE and network file systems differ in change events, link counts and the length of names."""
-    kind = subprocess.run(
-        ["stat", "-f", "-c", "%T", gettempdir()], capture_output=True, text=True, check=False
-    )
-    return not kind.stdout.startswith(("fuse", "nfs", "smb", "cifs", "v9fs"))
+    folder = Path(gettempdir())
+    command = ["stat", "-f", "-c", "%T", folder, *folder.parents]  # a file watch covers the whole path
+    kinds = subprocess.run(command, capture_output=True, text=True, check=False).stdout.split()
+    return not any(kind.startswith(("fuse", "nfs", "smb", "cifs", "v9fs")) for kind in kinds)
 
 
 def _has_docker() -> bool:

@@ -23,7 +23,7 @@ from socket import sethostname
 from tempfile import TemporaryDirectory
 from threading import Lock
 
-from tests.support.isolation import CLONE_NEWNET
+from tests.support.isolation import CLONE_NEWNET, skip_reverse_lookups
 
 PROGRAMS = ("gossip", "lb", "http.server")
 CLONE_NEWUTS = 0x04000000  # <linux/sched.h>
@@ -170,6 +170,7 @@ def _become(
         os.close(file)
     os.environ.clear()
     os.environ.update(variables)
+    skip_reverse_lookups()
     prepare()
     sys.argv = list(words)
     runpy.run_module(words[0], run_name="__main__", alter_sys=True)

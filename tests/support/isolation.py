@@ -23,6 +23,11 @@ _PORT_RANGE = range(21_000, 32_000)
 """Below the kernel's ephemeral ports, so that a socket that binds port 0 cannot take one of these ports."""
 
 
+def skip_reverse_lookups() -> None:
+    """Keep `http.server` from looking up its own address, which takes 10 s if no name server responds."""
+    socket.getfqdn = lambda name="": name or socket.gethostname()
+
+
 def enter_private_network() -> None:
     """Move this thread and its future children into a new network namespace, if the machine allows that."""
     if ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:

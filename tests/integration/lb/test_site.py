@@ -241,6 +241,7 @@ async def test_reload_during_a_take_over_keeps_the_old_file_until_there_is_a_ser
         await until_status(202, site.port, SHOP)
 
 
+@pytest.mark.usefixtures("agent_on_loopback")
 async def test_check_tries_a_new_health_check_on_the_live_servers(
     site: HAProxySite, application: int, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

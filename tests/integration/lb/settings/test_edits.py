@@ -53,6 +53,7 @@ def test_check_fails_if_the_agent_could_not_start(site: HAProxySite, capsys, lin
 
 
 @pytest.mark.trio
+@pytest.mark.usefixtures("agent_on_loopback")
 async def test_check_fails_for_a_busy_port_in_the_own_file_and_for_its_deletion(site: HAProxySite, capsys):
     async def problems() -> str:
         return " ".join((await trio.to_thread.run_sync(check, site, capsys, "", "--backend=nodes"))[1])
