@@ -24,7 +24,7 @@ class Limits(NamedTuple):
 
 _RESTART = Limits(stall=15)
 # A second tab can move the page cookie to another release.
-_UPDATE = Limits(broken_in_two_tabs=20, update_seconds=130)
+_UPDATE = Limits(broken_in_two_tabs=20, update_seconds=110)
 _UPDATE_ONE = Limits(broken_in_two_tabs=15, update_seconds=50)
 
 LIMITS = {

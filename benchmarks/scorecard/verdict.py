@@ -49,13 +49,15 @@ def missed_goals(step: Step, figures: Figures) -> list[Fault]:
 
 def regressions(step: Step, ours: Figures, released: Figures) -> list[Fault]:
     """Return the figures that are clearly worse than the release's, even if they are within their limits."""
+    # An open WebSocket uses up each recipe's own `stop_grace_period`, so only the limit judges that time.
+    compares_time = step is not Step.WEBSOCKET
     is_worse = {
         Fault.FAILED_REQUESTS: _is_more(ours.failed_requests, released.failed_requests),
         Fault.BROKEN_PAGES: _is_more(ours.broken_pages, released.broken_pages),
         Fault.TWO_TABS: _is_more(ours.broken_in_two_tabs, released.broken_in_two_tabs),
         # It is chance whether a request meets a killed container, so only the goal judges that stall.
         Fault.STALL: step not in KILLS and _is_longer(ours.stall, released.stall),
-        Fault.UPDATE_TIME: _is_longer(ours.update_seconds, released.update_seconds),
+        Fault.UPDATE_TIME: compares_time and _is_longer(ours.update_seconds, released.update_seconds),
     }
     return [fault for fault in is_worse if is_worse[fault]]
 

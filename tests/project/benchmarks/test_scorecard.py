@@ -83,12 +83,18 @@ def test_every_figure_has_a_fixed_limit_in_every_step(step):
         stall=30,
         shares=(70, 30),
         canary_share=30,
-        update_seconds=176,
+        update_seconds=116,
         is_update_stopped=step is not Step.BAD_RELEASE,
         cache_misses=ONE,
         changed_responses=ONE,
     )
     assert set(missed_goals(step, figures)) == set(Fault)
+
+
+def test_only_the_limit_judges_the_time_of_an_update_with_a_websocket():
+    released = {Step.WEBSOCKET: Figures(update_seconds=29)}
+    assert failed_steps({Step.WEBSOCKET: Figures(update_seconds=48)}, released) == []
+    assert failed_steps({Step.WEBSOCKET: Figures(update_seconds=71)}, released) == [Step.WEBSOCKET]
 
 
 def test_lucky_kill_of_the_release_is_not_our_regression():
