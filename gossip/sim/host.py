@@ -7,10 +7,11 @@ down. An agent that restarts at another address gets a new `Host`, as it would g
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from gossip.serf.saved_state import FIRST_START
+from gossip.serf.saved_state import FIRST_START, SavedState
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -49,83 +50,47 @@ class StopReason(Enum):
     LEFT = "left"
 
 
+@dataclass(slots=True, eq=False)
 class Host:
     """One simulated host and its agent."""
 
-    __slots__ = (
-        "address",
-        "busy_until",
-        "bytes_sent",
-        "cost",
-        "down_since",
-        "drain",
-        "from_snapshot",
-        "inbox",
-        "incoming",
-        "is_flushing",
-        "is_off",
-        "is_ready",
-        "last_now",
-        "life",
-        "name",
-        "node",
-        "number",
-        "offset",
-        "outbox",
-        "outgoing",
-        "packets_received",
-        "packets_sent",
-        "rng",
-        "saved",
-        "seeds",
-        "stall",
-        "stop_reason",
-        "tags",
-        "up_since",
-        "waiting",
-        "wake_at",
-        "wall_offset",
-        "work",
-    )
-
-    def __init__(self, name: str, number: int, address: Address, tags: Mapping[str, str]) -> None:
-        self.name = name
-        self.number = number
-        self.address = address
-        self.tags = tags
-        self.seeds: tuple[str, ...] = ()  # names of the hosts to join
-        self.node: SerfNode | None = None
-        self.rng: Random | None = None
-        self.life = 0  # number of times that the agent has been started
-        self.stop_reason = StopReason.CRASHED
-        self.saved = FIRST_START  # the snapshot from the agent's previous run
-        self.drain = 0.0  # seconds between the leave intent and the leave broadcast
-        self.is_off = False  # the whole host is down, so it does not even refuse connections
-        self.from_snapshot = False  # the agent's current run started from the snapshot
-        self.up_since = 0.0
-        self.down_since = 0.0
-        # The host's local time is the simulated time plus `offset`.
-        self.offset = 0.0
-        self.wall_offset = 0.0  # the same for its Unix time
-        self.last_now = 0.0
-        self.wake_at = 0.0  # simulated time of the only valid scheduled wake-up
-        # State of process faults.
-        self.stall = PauseMode.NONE
-        self.inbox: list[Action] = []
-        self.outbox: list[Action] = []
-        self.cost = 0.0  # seconds that the agent takes to handle each packet
-        self.busy_until = 0.0  # when a slow agent will have handled its queued packets
-        self.waiting = 0  # number of packets queued for a slow agent
-        self.is_flushing = False  # true while the driver executes the node's effects
-        # Used only when the agents share a machine (see `gossip.sim.cpu`).
-        self.work: deque[tuple[Action, float]] = deque()  # pending work, with its CPU cost
-        self.is_ready = False  # the agent is waiting for a CPU core, or is running on one
-        # Open streams and traffic counters. The real agent's driver limits and counts the same things.
-        self.outgoing = 0
-        self.incoming = 0
-        self.packets_sent = 0
-        self.bytes_sent = 0
-        self.packets_received = 0
+    name: str
+    number: int
+    address: Address
+    tags: Mapping[str, str]
+    seeds: tuple[str, ...] = ()  # names of the hosts to join
+    node: SerfNode | None = None
+    rng: Random | None = None
+    life: int = 0  # number of times that the agent has been started
+    stop_reason: StopReason = StopReason.CRASHED
+    saved: SavedState = FIRST_START  # the snapshot from the agent's previous run
+    drain: float = 0.0  # seconds between the leave intent and the leave broadcast
+    is_off: bool = False  # the whole host is down, so it does not even refuse connections
+    from_snapshot: bool = False  # the agent's current run started from the snapshot
+    up_since: float = 0.0
+    down_since: float = 0.0
+    # The host's local time is the simulated time plus `offset`.
+    offset: float = 0.0
+    wall_offset: float = 0.0  # the same for its Unix time
+    last_now: float = 0.0
+    wake_at: float = 0.0  # simulated time of the only valid scheduled wake-up
+    # State of process faults.
+    stall: PauseMode = PauseMode.NONE
+    inbox: list[Action] = field(default_factory=list)
+    outbox: list[Action] = field(default_factory=list)
+    cost: float = 0.0  # seconds that the agent takes to handle each packet
+    busy_until: float = 0.0  # when a slow agent will have handled its queued packets
+    waiting: int = 0  # number of packets queued for a slow agent
+    is_flushing: bool = False  # true while the driver executes the node's effects
+    # Used only when the agents share a machine (see `gossip.sim.cpu`).
+    work: deque[tuple[Action, float]] = field(default_factory=deque)  # pending work, with its CPU cost
+    is_ready: bool = False  # the agent is waiting for a CPU core, or is running on one
+    # Open streams and traffic counters. The real agent's driver limits and counts the same things.
+    outgoing: int = 0
+    incoming: int = 0
+    packets_sent: int = 0
+    bytes_sent: int = 0
+    packets_received: int = 0
 
     def local_time(self, now: float) -> float:
         """Convert the simulated time `now` to the time on this host's monotonic clock."""

@@ -16,6 +16,7 @@ back.
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import NamedTuple
 
@@ -171,23 +172,16 @@ class Backend:
                 yield StoppedRelease(self.name, release, tuple(host.name for host in hosts))
 
 
+@dataclass(eq=False)
 class Snapshot:
     """The members and one reading of the load balancer. `servers` is None if the reading has failed."""
 
-    def __init__(
-        self,
-        decisions: PolicySnapshot,
-        servers: Servers | None,
-        error_rates: ErrorRates,
-        history: ReleaseHistory,
-        now: float,
-    ) -> None:
-        self.decisions = decisions
-        self.servers = servers
-        self.error_rates = error_rates
-        self.history = history
-        self.now = now
-        self._backends: dict[str, Backend] = {}
+    decisions: PolicySnapshot
+    servers: Servers | None
+    error_rates: ErrorRates
+    history: ReleaseHistory
+    now: float
+    _backends: dict[str, Backend] = field(default_factory=dict, init=False)
 
     def backend(self, name: str) -> Backend:
         """Return the hosts that have a server or a hold in the backend `name`, except for lost hosts."""
