@@ -6,6 +6,7 @@ restart and stop the recorded process, but no other HAProxy.
 """
 
 import os
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -17,6 +18,8 @@ from lb.state_files.directory import Directory, SwapError
 from lb.state_files.state_file import StateFile
 
 RECORD_NAME = ".lb.haproxy"
+EXEC_TIMEOUT = 3.0
+MAX_COMMAND_BYTES = 2 * 1024 * 1024  # the default limit of Linux
 VALIDATION_FLAGS = ("-W", "-Ws", "-dr", "-dW")
 """The command-line flags that affect whether a configuration is valid.
 
@@ -50,17 +53,28 @@ def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None
     `planned_file` is a file that may not exist yet. It is included in `files` if HAProxy loads its directory.
     """
     try:
+        command = _read_command_line(pid)
         start_time = start_ticks(pid)
-        arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         directory = Path(f"/proc/{pid}/cwd").readlink()
     except OSError:
         return None
     if start_time is None:
         return None
-    command = [os.fsdecode(argument) for argument in arguments]
     paths, options = parse_command_line(command)
     files = tuple(file.resolve() for path in paths for file in _files_in(directory / path, planned_file))
     return RunningMaster(pid, start_time, files, options, tuple(directory / path for path in paths))
+
+
+def _read_command_line(pid: int) -> list[str]:
+    """Wait for the arguments of `pid`. A master has none while it re-executes, at each start and reload."""
+    deadline = time.monotonic() + EXEC_TIMEOUT
+    with Path(f"/proc/{pid}/cmdline").open("rb", buffering=0) as file:
+        # One read gets all arguments. A further read could append the end of the next command line.
+        while not (arguments := file.read(MAX_COMMAND_BYTES)):
+            if start_ticks(pid) is None or time.monotonic() > deadline:
+                break
+            time.sleep(0.001)
+    return os.fsdecode(arguments).split("\0")
 
 
 def parse_command_line(command: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -121,8 +135,7 @@ class ProcessRecord:
             return None  # a running HAProxy is then still adopted through its socket, but never stopped
         if recorded is None or recorded.boot_id != _boot_id():
             return None
-        found = identify(recorded.pid)
-        return found if found is not None and found.start_time == recorded.start_time else None
+        return identify(recorded.pid) if start_ticks(recorded.pid) == recorded.start_time else None
 
     def forget(self) -> None:
         """Delete the record. Errors are ignored, because a stale record never matches a running process."""

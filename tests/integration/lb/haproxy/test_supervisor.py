@@ -204,6 +204,21 @@ async def test_haproxy_in_another_pid_namespace_is_rejected(tmp_path: Path) -> N
             await site.supervisor().check()
 
 
+async def test_master_that_is_executing_itself_is_no_conflict(tmp_path: Path) -> None:
+    """HAProxy does that at its start and at each reload, and changes the length of its command line."""
+    config, program = tmp_path / "cfg", tmp_path / "master"
+    program.write_text(
+        f'if [ "$1" = -f ]; then exec sh "$0" -sf {"1" * 200} -f {config}; fi\nexec sh "$0" -f {config}\n'
+    )
+    supervisor = make_supervisor(tmp_path, ["/no/second/master"])
+    with ended("sh", str(program), "-f", str(config)) as master:
+        record = ProcessRecord(tmp_path / RECORD_NAME)
+        record.write(master.pid)
+        for _ in range(500):
+            await supervisor.check()
+            assert record.find().files == (config,)
+
+
 @pytest.mark.haproxy
 async def test_hung_recorded_haproxy_is_adopted_instead_of_duplicated(tmp_path: Path) -> None:
     site = HAProxySite(tmp_path)
