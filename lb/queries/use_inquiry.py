@@ -95,7 +95,7 @@ class ResponseCounts:
 
 
 class UseInquiry:
-    """One such question, over all its polls. If `is_legacy`, it awaits no fresh check and no slow start."""
+    """Polls whether a member is in rotation. An `is_legacy` query awaits no fresh check and no slow start."""
 
     def __init__(self, *, is_legacy: bool) -> None:
         self.outdated: Sequence[Server] = ()  # see `lb.queries.replacement`
@@ -113,6 +113,9 @@ class UseInquiry:
         accepted: Collection[ServerName] = (),
     ) -> Report:
         """Take one poll. The responses of the `accepted` containers count as the subject's own."""
+        if deploy is not None:  # first, because the verdicts depend on the host's fault before this deploy
+            for backend in subject.backends:
+                snapshot.history.note_installation((backend, deploy.member))
         advertised = {(each.key, each.host, each.port) for each in subject.registrations}
         current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
         own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
@@ -131,8 +134,6 @@ class UseInquiry:
 
         counters = {}
         for backend in subject.backends[:MAX_BACKENDS]:
-            if deploy is not None:
-                snapshot.history.note_installation((backend, deploy.member))
             counters[backend] = self._count_responses(backend, {*own, *accepted}, deploy, snapshot)
         is_redirect = any(view.check.is_redirect for view in own.values())
         return Report(

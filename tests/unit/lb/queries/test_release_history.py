@@ -133,7 +133,7 @@ def eject(balancer, *names):
     balancer.exclude(Cause.EJECTED, *((name, "web", "") for name in names))
 
 
-def start_on_a(balancer, release):
+def start_on_a(balancer, release, polled_views=(DOWN, UP)):
     """Run a deploy up to its health check."""
     hold = f"x:{release}"
     balancer.turn("a", hold)
@@ -143,7 +143,7 @@ def start_on_a(balancer, release):
     balancer.show("a", MAINTENANCE)
     balancer.retag("a", {**balancer.tags("a"), "rel.web": release})
     balancer.hold("a", Phase.CHECKING, hold)
-    for view in (DOWN, UP):
+    for view in polled_views:
         balancer.show("a", view)
         balancer.ask("a", Question.USE, hold)
 
@@ -245,6 +245,16 @@ def test_an_ejection_for_old_errors_does_not_fail_a_deploy(before, after, verdic
     balancer.serve("a", 200, after)
     eject(balancer, "a")
     assert balancer.ask("a", Question.USE, DEPLOY).verdict is verdict
+
+
+def test_the_first_poll_of_a_deploy_already_excuses_old_errors():
+    balancer = Balancer(3)
+    traffic(balancer, a=60, b=0)
+    start_on_a(balancer, "v2", polled_views=())
+    balancer.show("a", UP)
+    balancer.serve("a", 200, 60)
+    eject(balancer, "a")
+    assert balancer.ask("a", Question.USE, DEPLOY).verdict is Verdict.PENDING
 
 
 @pytest.mark.parametrize(
