@@ -55,7 +55,7 @@ class AvailableServer(Struct):
     expectation: Expectation
     wanted_since: float = NEVER
 
-    def should_serve(self, at: float) -> bool:
+    def is_wanted_and_ready(self, at: float) -> bool:
         """Return whether the server should be in rotation at that time, even if it is not the last server."""
         return self.expectation is Expectation.WANTED and self.ready_at <= at
 
@@ -98,16 +98,16 @@ class AvailableServers:
                 self._lost[address] = server.process
                 self._excuse_old_addresses(server.process.owner)
                 self._note_loss(address, server.process, found, now)
-        for address, server in self.servers.items():  # last, so that a loss meets the earlier expectations
+        for address, server in self.servers.items():  # last, because the steps above need the old values
             _, expectation = found[address]
             server.expect(expectation, now)
         has_unknown = any(each.expectation is Expectation.UNKNOWN for each in self.servers.values())
-        self._steady = None if has_unknown else dict(found)
+        self._steady = None if has_unknown else dict(found)  # time alone can drop an UNKNOWN server
 
     def _track(self, found: Found, now: float) -> dict[SocketAddress, AvailableServer]:
         """Return those servers in `found` that the load balancer could use, with their `ready_at` updated."""
         is_served = any(
-            each.should_serve(now) and found.get(address) == (each.process, Expectation.WANTED)
+            each.is_wanted_and_ready(now) and found.get(address) == (each.process, Expectation.WANTED)
             for address, each in self.servers.items()
         )
         selected = {}
@@ -135,20 +135,19 @@ class AvailableServers:
         if departure is None or is_unreachable or self._lacks_lasting_successor(departure):
             self._allow_failover(now)
         elif now >= self.failover_ends and not departure.has_waited(SUCCESSOR_TIMEOUT):
-            self._expect_successors(departure, now)
+            self._make_successors_ready(departure, now)
 
     def _allow_failover(self, now: float) -> None:
         self.failover_ends = now + FAILOVER_TIME
         for server in self.servers.values():
-            if not server.should_serve(now):
+            if not server.is_wanted_and_ready(now):
                 server.ready_at = max(server.ready_at, self.failover_ends)
 
-    def _expect_successors(self, departure: Departure, now: float) -> None:
+    def _make_successors_ready(self, departure: Departure, now: float) -> None:
         """End the `ARRIVAL_TIME` of the new servers for which the leave could have waited."""
         for server in self.servers.values():
-            if server.should_serve(
-                departure.drained_at + ARRIVAL_TIME
-            ):  # it had arrived when the drain ended
+            # A server that appeared before the drain ended is ready at most `ARRIVAL_TIME` after that end.
+            if server.is_wanted_and_ready(departure.drained_at + ARRIVAL_TIME):
                 server.ready_at = min(server.ready_at, now)
 
     def graceful_departure(self, process: ServerProcess) -> Departure | None:
@@ -162,12 +161,12 @@ class AvailableServers:
 
     def _lacks_lasting_successor(self, departure: Departure) -> bool:
         """Return whether no server remains, or all are leaving and one leave has stopped waiting."""
-        others = [each.process.departure for each in self.servers.values()]
-        if None in others:
+        departures = [each.process.departure for each in self.servers.values()]
+        if None in departures:  # a server is not leaving
             return False
-        if not others:
+        if not departures:
             return True
-        return any(each.has_waited(SUCCESSOR_TIMEOUT) for each in (departure, *others) if each)
+        return any(each.has_waited(SUCCESSOR_TIMEOUT) for each in (departure, *departures) if each)
 
     def has_died(self, address: SocketAddress) -> bool:
         """Return whether the last server that was lost at `address` had no graceful leave."""

@@ -1,6 +1,9 @@
 """The rules that carry a sticky cookie through both passes of `lb.haproxy.render.waiting`. No I/O.
 
-The first pass sees only the backup server. So it strips the request's cookie, and expires the response's.
+HAProxy's ``cookie`` line damages the cookie in the first pass, and these rules undo that damage:
+
+- HAProxy removes the server's name from the request, although the second pass needs that name.
+- HAProxy expires the cookie in the response, because the backup server has no cookie value.
 """
 
 import re
@@ -18,7 +21,7 @@ _IS_CACHEABLE = (
 
 
 def guard_backup_server(proxy: Proxy) -> Iterator[str]:
-    """Yield the rule that keeps a client's cookie from naming the backup server."""
+    """Yield the rule that cuts off a client's cookies where they name the backup server."""
     cookie = cookie_name(proxy)
     if proxy.find("use-server", f"%[req.cook({cookie})]"):
         is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
@@ -45,24 +48,24 @@ def restore_in_request(proxy: Proxy, is_backend: str) -> Iterator[str]:
 
 def keep_in_response(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert."""
-    cookie, name = proxy.find("cookie"), cookie_name(proxy)
-    if cookie is None or "insert" not in cookie.words:
+    line, name = proxy.find("cookie"), cookie_name(proxy)
+    if line is None or "insert" not in line.words:
         return
     if not proxy.has_option("persist") and not proxy.find("force-persist"):
-        # This prevents the expiry, unless ``connslots`` shows a draining server, which serves sticky clients.
-        yield f"ignore-persist if {HAS_NO_SERVER} {{ connslots 0:{LISTENER_SLOTS + 1} }}"
-    # Save the second pass's cookie, and put it in place of the expired cookie. Delete an empty result.
+        # 1. Prevent the expiry, unless a draining server still serves sticky clients.
+        only_backup_has_slots = f"{{ connslots 0:{LISTENER_SLOTS + 1} }}"  # its maxconn plus its maxqueue
+        yield f"ignore-persist if {HAS_NO_SERVER} {only_backup_has_slots}"
+    # 2. If the cookie has expired anyway, put the second pass's cookie in its place. Delete an empty result.
     last_header = "res.fhdr(set-cookie,-1)"
     is_sticky_cookie = f"{{ {last_header} -m beg -- '{name}=' }}"
     yield f"http-response set-var(txn.lb_cookie) {last_header} if {HAS_WAITED} {is_sticky_cookie}"
-    is_expired = f"'^{re.escape(name)}=; Expires=.*'"
-    yield f"http-after-response replace-header Set-Cookie {is_expired} %[var(txn.lb_cookie)] if {HAS_WAITED}"
+    expired = f"'^{re.escape(name)}=; Expires=.*'"
+    yield f"http-after-response replace-header Set-Cookie {expired} %[var(txn.lb_cookie)] if {HAS_WAITED}"
     yield f"http-after-response del-header Set-Cookie if {HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"
-    if "preserve" not in cookie.words:
-        # The operator's response rules never see a cookie that HAProxy inserts. So remove the cookie before
-        # those rules, and add it afterwards: all ``http-response`` rules precede ``http-after-response``.
+    if "preserve" not in line.words:
+        # 3. Hide the cookie from the operator's ``http-response`` rules, as HAProxy does without a wait.
         has_cookie, add = "{ var(txn.lb_cookie) -m found }", "http-after-response add-header"
         yield f"http-response lua.gossip_remove_last_cookie if {has_cookie}"
         yield f"{add} Set-Cookie %[var(txn.lb_cookie)] if {has_cookie} !{is_sticky_cookie}"
-        if "nocache" in cookie.words:
+        if "nocache" in line.words:
             yield f"{add} Cache-Control private if {has_cookie} {_IS_CACHEABLE}"

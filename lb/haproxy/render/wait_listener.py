@@ -1,0 +1,78 @@
+"""The lines of the listener that holds a request between its two passes through a backend. No I/O.
+
+`lb.haproxy.render.waiting` shows the passes, and docs/design/architecture.md lists the ``txn.lb_`` variables.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec import Struct
+
+from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.wait_for_server import LIMITS_ACTION
+from lb.haproxy.render import wait_cookie
+
+ERROR_HEADER = "X-Gossip-Error"
+ERRORS = ("502", "503", "504")
+SHARED_LINES = (
+    "# wait_for_server: requests wait here, and then pass their backend a second time.",
+    "mode http",
+    "# The first pass enforces the client's timeouts.",
+    *(f"timeout {name} 24d" for name in ("client", "connect", "server")),
+    "option abortonclose",
+    "stick-table type string len 36 size 100k expire 1s store conn_cur",
+    "unique-id-format %[var(txn.lb_wait)]",  # the deadline, for a request that waits again
+    "# Mark the errors that HAProxy has made, so that the first pass can use its frontend's pages.",
+    f"http-after-response set-header {ERROR_HEADER} %ST",
+    f"http-after-response del-header {ERROR_HEADER} if {{ var(txn.lb_responded) -m found }} || "
+    f"!{{ res.hdr({ERROR_HEADER}) {' '.join(ERRORS)} }}",
+)
+_WAS_RETRIED = "!{ var(txn.lb_untried) -m found }"
+_IDEMPOTENT = "method GET HEAD OPTIONS PUT DELETE TRACE"
+_TEMPLATE_RETRY_RULE = "http-request disable-l7-retry unless idempotent"
+
+
+class Listener(Struct, frozen=True):
+    """The values for one backend's use of the listener."""
+
+    milliseconds: int
+    socket: str
+    backlog: int
+    counter: str  # the number of a stick counter that the operator does not use
+    frontends: Sequence[Proxy]  # those that can send requests to the backend
+
+
+def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    """Yield the lines that receive and hold a request of `proxy`, and prepare its second pass."""
+    name = proxy.section.name
+    is_backend = f"{{ so_name -m str -- {name} }}"
+    yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
+    yield f"{limits_rule(listener.frontends)} if {is_backend}"
+    yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
+    yield from _retry_rules(proxy, listener, is_backend)
+    yield from wait_cookie.restore_in_request(proxy, is_backend)
+
+
+def limits_rule(frontends: Iterable[Proxy]) -> str:
+    """Return the rule that gives the script the ``maxconn`` of each frontend that has one."""
+    limits = ((each.section.name, line.words[-1]) for each in frontends if (line := each.find("maxconn")))
+    pairs = "/".join(f"{name}={limit}" for name, limit in limits if limit.isdecimal())
+    return f"http-request {LIMITS_ACTION} str(/{pairs})"
+
+
+def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[str]:
+    """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
+    condition = f"{is_backend} {_WAS_RETRIED}" if can_second_pass_retry(proxy, listener) else is_backend
+    yield f"http-request disable-l7-retry if {condition}"
+    if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # the second pass skips this rule, so repeat it here
+        yield f"http-request disable-l7-retry if {is_backend} !{{ {_IDEMPOTENT} }}"
+    retry_on = proxy.find("retry-on")
+    if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
+        # The first pass would retry a 503, and so wait again. It restores the status from the header.
+        yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({ERROR_HEADER}) 503 }}"
+
+
+def can_second_pass_retry(proxy: Proxy, listener: Listener) -> bool:
+    """Return whether no rule of the operator restricts retries. The second pass would skip such a rule."""
+    lines = (" ".join(line.words) for each in (proxy, *listener.frontends) for line in each.effective_lines)
+    rules = {line for line in lines if "disable-l7-retry" in line or line.startswith("acl idempotent ")}
+    return rules <= {_TEMPLATE_RETRY_RULE, f"acl idempotent {_IDEMPOTENT}"} and not proxy.find("use_backend")

@@ -1,0 +1,105 @@
+"""The lines of a backend that a waiting request passes twice, as `lb.haproxy.render.waiting` shows. No I/O.
+
+The lines make the two passes act like one, so that each of the operator's rules runs once. The PROXY protocol
+carries the client's address to the second pass. Both passes share one section, so conditions select the pass.
+"""
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from lb.haproxy.config import wait_for_server
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.config.proxy import Proxy, seconds_of
+from lb.haproxy.config.user_config import RESPONSE_RULES
+from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
+from lb.haproxy.render import wait_cookie
+from lb.haproxy.render.wait_blockers import rule_that_reads_server
+from lb.haproxy.render.wait_listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
+
+SERVER_ID = 2**31 - 1
+"""Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
+_ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
+_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass, on its way to the listener
+_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"  # a request that comes from the listener
+
+
+def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    """Yield the backup server of `proxy`, and the rules for both passes."""
+    yield f"# wait_for_server: a backup server leads to {WAIT_NAME}."
+    yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
+    yield from abort_option(proxy)
+    yield _backup_server(proxy, listener.socket)
+    yield "# Prepare a request that will wait. Its second pass skips all later request rules."
+    yield from _prepare_wait(proxy, listener)
+    yield from _remove_first_forwardfor(proxy)
+    yield f"http-request allow if {_SECOND_PASS}"
+    yield "# Give a request that has waited the same response as any other request."
+    yield from _first_pass_errors()
+    yield f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}"
+    yield from wait_cookie.keep_in_response(proxy)
+    yield from _skip_response_rules_in_one_pass(proxy)
+
+
+def abort_option(proxy: Proxy) -> Iterator[str]:
+    """Yield the option that ends the wait of a client that has gone, unless the operator has set it."""
+    if proxy.find("option", "abortonclose") is None:
+        yield "option abortonclose"
+
+
+def _backup_server(proxy: Proxy, socket: str) -> str:
+    words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
+    words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
+    words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
+    words.append("send-proxy-v2 proxy-v2-options unique-id")  # the ID carries the deadline through a reload
+    if ("proto", "h2") in pairwise(proxy.default_options):
+        words.append("proto h2")
+    return " ".join(words)
+
+
+def _prepare_wait(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    """Yield the rules that prepare a request for the listener, if the backend has no other server."""
+    yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
+    # In a ``listen`` section, these rules would also apply to the requests for other backends.
+    if not proxy.find("use_backend"):
+        yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
+        if (timeout := proxy.find("timeout", "server")) and seconds_of(timeout.words[-1]) != 0:
+            with_wait = f"be_server_timeout,add({listener.milliseconds})"
+            yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
+    yield NO_SERVER_RULE  # responds with 503 if the script has found HAProxy full, or the wait has timed out
+    yield from wait_cookie.guard_backup_server(proxy)
+    yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
+    # Unread data hides that a client has gone. The script polls this entry, which ends with the first pass.
+    yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
+    if can_second_pass_retry(proxy, listener):
+        yield f"http-request disable-l7-retry if {_WILL_WAIT}"
+
+
+def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:
+    """Yield the rule that removes the first pass's ``option forwardfor`` header, which the second repeats."""
+    line = proxy.find("option", "forwardfor")
+    if line is None or "if-none" in line.words:
+        return
+    values = dict(pairwise(line.words))
+    exception = f" !{{ src {values['except']} }}" if "except" in values else ""
+    header = values.get("header", "X-Forwarded-For")
+    yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
+
+
+def _first_pass_errors() -> Iterator[str]:
+    """Yield the rules that replace the listener's error page. `HAS_WAITED` is true only in a first pass."""
+    yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
+    for status in ERRORS:
+        yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
+
+
+def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
+    """Yield the rules that skip the operator's response rules in one of the passes.
+
+    Those rules run in the first pass, unless they read the server, which only the second pass knows.
+    """
+    for keyword in RESPONSE_RULES:
+        if proxy.find(keyword) is not None:
+            needs_server = rule_that_reads_server(proxy, keyword) is not None
+            first_pass_without_error = f"{HAS_WAITED} !{{ var(txn.lb_error) -m found }}"
+            skipped_pass = first_pass_without_error if needs_server else _SECOND_PASS
+            yield f"{keyword} allow if {skipped_pass}"  # ``allow`` skips all later rules
