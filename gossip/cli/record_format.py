@@ -100,7 +100,7 @@ class StepPrinter:
         self._began: float | None = None
         self._call = ""  # the latest call, until it is printed
 
-    def show(self, step: RecordedCall) -> None:
+    def show(self, step: RecordedCall, *, to_stderr: bool = False) -> None:
         """Print a step, or hold it back until it has a relevant effect.
 
         Raises:
@@ -114,10 +114,10 @@ class StepPrinter:
                 )
             effects = [effect for effect in step.effects if self._is_wanted(effect)]
             if self._call and (effects or self._member is None):
-                click.echo(self._call)
+                click.echo(self._call, err=to_stderr)
                 self._call = ""
             for effect in effects:
-                click.echo(f"{'':>{INDENT}}  {printable(describe(effect))}")
+                click.echo(f"{'':>{INDENT}}  {printable(describe(effect))}", err=to_stderr)
 
     def _is_wanted(self, effect: Effect) -> bool:
         return self._member is None or (

@@ -7,8 +7,6 @@ differs.
 
 from __future__ import annotations
 
-import sys
-from contextlib import redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -57,8 +55,7 @@ def replay_recording(*, file: Path, until: float | None, trace: bool, output_for
         printer = StepPrinter(recording)
         for step in replay.run(float("inf") if until is None else until):
             if trace:
-                with redirect_stdout(sys.stderr if output_format == "json" else sys.stdout):
-                    printer.show(step)
+                printer.show(step, to_stderr=output_format == "json")
         members = rows_of(replay.node.members())
         with as_recording_error("the state is broken"):
             counters = _counters(replay)
