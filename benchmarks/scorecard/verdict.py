@@ -6,7 +6,6 @@ from enum import StrEnum
 from benchmarks.scorecard.figures import CANARY_PERCENT, Card, Count, Figures, Step
 from benchmarks.scorecard.limits import LIMITS, MAX_CANARY_ERROR, MAX_IMBALANCE
 
-KILLS = {Step.KILL, Step.QUIET_KILL}
 COUNT_FACTOR = 2
 STANDARD_DEVIATIONS = 3
 TIME_FACTOR = 1.5
@@ -49,15 +48,13 @@ def missed_goals(step: Step, figures: Figures) -> list[Fault]:
 
 def regressions(step: Step, ours: Figures, released: Figures) -> list[Fault]:
     """Return the figures that are clearly worse than the release's, even if they are within their limits."""
-    # An open WebSocket uses up each recipe's own `stop_grace_period`, so only the limit judges that time.
-    compares_time = step is not Step.WEBSOCKET
+    limits = LIMITS[step]
     is_worse = {
         Fault.FAILED_REQUESTS: _is_more(ours.failed_requests, released.failed_requests),
         Fault.BROKEN_PAGES: _is_more(ours.broken_pages, released.broken_pages),
         Fault.TWO_TABS: _is_more(ours.broken_in_two_tabs, released.broken_in_two_tabs),
-        # It is chance whether a request meets a killed container, so only the goal judges that stall.
-        Fault.STALL: step not in KILLS and _is_longer(ours.stall, released.stall),
-        Fault.UPDATE_TIME: compares_time and _is_longer(ours.update_seconds, released.update_seconds),
+        Fault.STALL: limits.compares_stall and _is_longer(ours.stall, released.stall),
+        Fault.UPDATE_TIME: limits.compares_time and _is_longer(ours.update_seconds, released.update_seconds),
     }
     return [fault for fault in is_worse if is_worse[fault]]
 
