@@ -16,6 +16,7 @@ ANY = {Level.INTEGRATION, Level.SYSTEM, Level.SOAK}
     [
         ("unit/swim/test_new.py", set(), Level.UNIT),
         ("unit/lb/sim/test_new.py", set(), Level.SIMULATION),
+        ("unit/lb/policy/test_new.py", set(), Level.SIMULATION),
         ("unit/lb/sim/test_new.py", {"system"}, Level.SYSTEM),
         ("e2e/lb/test_new.py", set(), Level.INTEGRATION),
         ("new/test_new.py", {"haproxy"}, Level.INTEGRATION),

@@ -13,6 +13,8 @@ from tests.support.paths import ROOT
 
 UNIT_TESTS = ROOT / "tests/unit"
 _SYSTEM_LABELS = frozenset({"system", "docker", "history"})
+_SIMULATION_FOLDERS = frozenset({"sim", "policy", "properties"})
+"""These tests compute for long. In the unit tests' single process, they would leave the other cores idle."""
 
 
 class Level(StrEnum):
@@ -43,7 +45,8 @@ def level_of(file: Path, labels: Set[str]) -> Level:
 def _default_level(file: Path) -> Level:
     if not file.is_relative_to(UNIT_TESTS):
         return Level.INTEGRATION
-    return Level.SIMULATION if "sim" in file.relative_to(UNIT_TESTS).parts else Level.UNIT
+    folders = file.relative_to(UNIT_TESTS).parts
+    return Level.UNIT if _SIMULATION_FOLDERS.isdisjoint(folders) else Level.SIMULATION
 
 
 def possible_levels(file: Path) -> set[Level]:
