@@ -181,6 +181,7 @@ class FakeDocker:
             case ["exec", identity, *command]:
                 return self._execute(self._find(identity), *command)
             case ["logs", *_]:
+                self.events.append("logs")
                 return "the application's log"
         self._change(arguments[0], self._find(arguments[1]), *arguments[2:])
         return ""

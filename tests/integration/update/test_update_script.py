@@ -117,7 +117,7 @@ def test_rejected_release_is_removed_with_a_reason_and_changes_nothing(docker, r
 
 
 @pytest.mark.parametrize(
-    ("has_labels", "steps"), [(False, "drain stop rm"), (True, "drain drain stop undrain rm")]
+    ("has_labels", "steps"), [(False, "drain logs stop rm"), (True, "drain logs drain stop undrain rm")]
 )
 def test_rejected_container_gets_a_short_drain_first(docker, has_labels, steps):
     docker.has_labels = has_labels
