@@ -21,10 +21,11 @@ RELEASES = (
     "5813b07",
     "e339ba1",
     "cc2239a",
+    "f37d215",
 )
 """The commits of all releases, the oldest first."""
 LAST_RELEASE = RELEASES[-1]
-LAST_VERSION = "0.8.0"
+LAST_VERSION = "0.9.0"
 LAST_README_SITE = ROOT / f"tests/compat/files/readme-{LAST_RELEASE}"
 """The files that the last release's README tells its readers to save."""
 

@@ -211,9 +211,11 @@ def test_released_readme_site_upgrades_unchanged_and_then_changes_its_cookie(
         assert not failures
         assert set(typed(VERSIONS).split()) == {RELEASE}
 
-        assert clients.cookies_of_a_page() == {"page", "page.loading"}
+        assert clients.cookies_of_a_page() == {"gossip_page", "gossip_page.loading"}
         settings = project / "lb/lb.toml"
-        settings.write_text(settings.read_text().replace('page_cookie = "page"', 'sticky_cookie = "server"'))
+        settings.write_text(
+            settings.read_text().replace('page_cookie = "gossip_page"', 'sticky_cookie = "server"')
+        )
         with clients.during("change of the cookie") as failures:
             typed("docker compose exec haproxy gossip-lb reload")
         assert not failures
