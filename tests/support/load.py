@@ -89,7 +89,7 @@ class Http:
     async def __call__(self, load: Load, exchange: Exchange) -> None:
         stream = await self._connection(load, exchange)
         http = h11.Connection(h11.CLIENT)
-        cookies = load.next_users_cookies() if self._cookies is None else dict(self._cookies)
+        cookies = self.cookie_jar(load)
         path = "/0.5" if load.random.random() < self._slow_share else self._path
         try:
             await self._send(stream, http, path, cookies)
@@ -101,6 +101,13 @@ class Http:
                 load.close(stream)
         if status != 200:
             raise LostError(str(status))
+
+    def cookie_jar(self, load: Load) -> dict[str, str]:
+        """Return the cookies for the next request. The response's cookies are stored in the result."""
+        return load.next_users_cookies() if self._cookies is None else dict(self._cookies)
+
+    def more_headers(self) -> list[tuple[str, str]]:
+        return []
 
     async def _connection(self, load: Load, exchange: Exchange) -> trio.abc.Stream:
         while self._idle:
@@ -114,7 +121,7 @@ class Http:
         self, stream: trio.abc.Stream, http: h11.Connection, path: str, cookies: Mapping[str, str]
     ) -> None:
         chunks = [b"x" * 100] * (16 if self._upload_seconds else self._method == "POST")
-        headers = [("host", self._host), ("content-length", str(100 * len(chunks)))]
+        headers = [("host", self._host), ("content-length", str(100 * len(chunks))), *self.more_headers()]
         headers += [("cookie", f"{name}={value}") for name, value in cookies.items()]
         if not self._keep_alive:
             headers.append(("connection", "close"))
@@ -140,7 +147,7 @@ async def _receive(
         elif isinstance(event, h11.Response):
             status, headers = event.status_code, dict(event.headers)
             exchange.server = headers.get(b"x-server", headers.get(b"server", b"")).decode()
-            if cookie := headers.get(b"set-cookie"):
+            for cookie in (value for name, value in event.headers if name == b"set-cookie"):
                 name, _, value = cookie.decode().partition(";")[0].partition("=")
                 cookies[name] = value
     return status

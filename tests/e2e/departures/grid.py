@@ -2,10 +2,14 @@
 
 from enum import StrEnum
 from itertools import product
+from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
+import pytest
+
 from tests.e2e.pairwise_config.covering import covering_rows
+from tests.support.paths import ROOT
 
 
 class Cookie(StrEnum):
@@ -47,6 +51,23 @@ ALL_CELLS = [Cell(*values) for values in product(*VALUES.values())]
 
 def pairwise_cells() -> list[Cell]:
     """Return cells in which every pair of values occurs."""
-    sizes = {name: len(values) for name, values in VALUES.items()}
+    return [Cell(**values) for values in all_pairs(VALUES)]
+
+
+def all_pairs(values: dict[str, tuple]) -> list[dict]:
+    """Return combinations of `values` in which every pair of values occurs."""
+    sizes = {name: len(each) for name, each in values.items()}
     rows = covering_rows(sizes, Random(0), allows=lambda _: True)
-    return [Cell(**{name: VALUES[name][index] for name, index in row.items()}) for row, _ in rows]
+    return [{name: values[name][index] for name, index in row.items()} for row, _ in rows]
+
+
+def haproxy_folder(version: str) -> Path:
+    return ROOT / ".haproxy" / version
+
+
+def cases(level, cells):
+    for cell in cells:
+        marks = [] if level == "quick" else [getattr(pytest.mark, level)]
+        if cell.haproxy != "default":
+            marks.append(pytest.mark.needs(str(haproxy_folder(cell.haproxy) / "haproxy")))
+        yield pytest.param(cell, id=f"{level}-{cell}", marks=marks)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.e2e.departures.grid import ALL_CELLS, Cell, Cookie, Departure, pairwise_cells
-from tests.e2e.departures.trial import Trial, haproxy_folder
+from tests.e2e.departures.grid import ALL_CELLS, Cell, Cookie, Departure, cases, pairwise_cells
+from tests.e2e.departures.trial import Trial
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(300)]
 
@@ -22,14 +22,6 @@ VARIANTS = {
     "queue": (Cookie.STICKY, {}, ["default-server maxconn 34"]),
 }
 """The cookie, the load balancer's flags and the backend's lines."""
-
-
-def cases(level, cells):
-    for cell in cells:
-        marks = [] if level == "quick" else [getattr(pytest.mark, level)]
-        if cell.haproxy != "default":
-            marks.append(pytest.mark.needs(str(haproxy_folder(cell.haproxy) / "haproxy")))
-        yield pytest.param(cell, id=f"{level}-{cell}", marks=marks)
 
 
 @pytest.mark.parametrize(

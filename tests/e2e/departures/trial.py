@@ -12,10 +12,9 @@ from http.cookies import SimpleCookie
 from pathlib import Path
 from urllib.request import Request
 
-from tests.e2e.departures.grid import Cell, Cookie, Departure
+from tests.e2e.departures.grid import Cell, Cookie, Departure, haproxy_folder
 from tests.support.agents import OURS
 from tests.support.load import HTTP_PORT, REQUEST_TIMEOUT, Exchange, Http, Load, Traffic
-from tests.support.paths import ROOT
 from tests.support.site import APPLICATION_PORT, TIMEOUT, Balancer, Flags, Host, Site
 from tests.support.urls import urlopen
 from tests.support.waiting import Retry, accepts_connections, eventually
@@ -38,10 +37,6 @@ frontend www
 backend web
     cookie SERVERID insert indirect nocache
 """
-
-
-def haproxy_folder(version: str) -> Path:
-    return ROOT / ".haproxy" / version
 
 
 class Trial:

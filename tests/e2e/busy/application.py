@@ -1,0 +1,84 @@
+"""Web servers with a limited capacity, which also hold WebSockets and event streams.
+
+Usage: ``python application.py HOST PORT...``. Each port is one server, which names itself in ``X-Server``.
+``/ws`` is a WebSocket that responds to pings, ``/events`` is an event stream, and ``/healthz`` responds at
+once. Any other request occupies one of the server's workers.
+"""
+
+import asyncio
+import re
+import resource
+import sys
+from base64 import b64encode
+from contextlib import suppress
+from functools import partial
+from hashlib import sha1
+
+WORKERS = 2
+REQUEST_SECONDS = 0.1
+CAPACITY = WORKERS / REQUEST_SECONDS
+"""Requests per second of one server."""
+EVENT_INTERVAL = 20.0
+"""Seconds between two events, which keep a stream within HAProxy's timeouts."""
+PING, PONG = b"\x89\x80\0\0\0\0", b"\x8a\0"
+"""Empty WebSocket frames. The client's frame has a mask."""
+WEBSOCKET_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
+
+
+async def respond(name, workers, reader, writer):
+    def send_head(status, *headers):
+        writer.write("\r\n".join((f"HTTP/1.1 {status}", f"X-Server: {name}", *headers, "", "")).encode())
+
+    head = await reader.readuntil(b"\r\n\r\n")
+    if length := re.search(rb"(?i)content-length: (\d+)", head):
+        await reader.readexactly(int(length[1]))
+    match head.split()[1]:
+        case b"/ws":
+            key = re.search(rb"(?i)sec-websocket-key: (\S+)", head)[1]
+            accept = b64encode(sha1(key + WEBSOCKET_GUID, usedforsecurity=False).digest()).decode()
+            send_head(
+                "101 OK", "Connection: Upgrade", "Upgrade: websocket", f"Sec-WebSocket-Accept: {accept}"
+            )
+            while await reader.readexactly(len(PING)):
+                writer.write(PONG)
+        case b"/events":
+            send_head("200 OK", "Content-Type: text/event-stream", "Transfer-Encoding: chunked")
+            while not reader.at_eof():
+                await asyncio.sleep(EVENT_INTERVAL)
+                writer.write(b"2\r\n:\n\r\n")
+                await writer.drain()
+        case b"/healthz":
+            send_head("200 OK", "Content-Length: 0")
+        case _:
+            async with workers:
+                await asyncio.sleep(REQUEST_SECONDS)
+            send_head("200 OK", "Content-Length: 0")
+
+
+async def serve_connection(name, workers, reader, writer):
+    with suppress(OSError, EOFError):
+        while True:
+            await respond(name, workers, reader, writer)
+    writer.close()
+
+
+async def main(host, *ports):
+    for port in reversed(ports):  # once the first port is open, all ports are open
+        handler = partial(serve_connection, f"{host}:{port}", asyncio.Semaphore(WORKERS))
+        await asyncio.start_server(handler, host, int(port), backlog=4096)
+    await asyncio.Event().wait()
+
+
+def raise_descriptor_limit():
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+
+
+def command(host, *ports):
+    """Return the command that serves `ports` of `host`."""
+    return sys.executable, "-IS", __file__, host, *map(str, ports)
+
+
+if __name__ == "__main__":
+    raise_descriptor_limit()
+    asyncio.run(main(*sys.argv[1:]))

@@ -1,0 +1,47 @@
+"""Browsers that keep their connections and cookies, and take turns to send a request."""
+
+from itertools import cycle, pairwise
+
+from tests.support.load import Http
+
+POST_EVERY = 4
+"""Every fourth browser sends POSTs, whose failures no retry hides."""
+
+
+class Browsers:
+    """Sends the requests of a `Traffic`. A browser's first request is a page, and the others are not."""
+
+    def __init__(self, count, **options):
+        methods = ["GET" if number % POST_EVERY else "POST" for number in range(count)]
+        self._histories = {Browser(method, keep_alive=True, **options): [] for method in methods}
+        self._turns = cycle(self._histories.items())
+
+    async def __call__(self, load, exchange):
+        browser, history = next(self._turns)
+        history.append(exchange)
+        await browser(load, exchange)
+
+    def count_moved(self, healthy_servers):
+        """Count the browsers that one of `healthy_servers` has served, and another server after it."""
+
+        def has_moved(earlier, later):
+            if earlier.server not in healthy_servers:
+                return False
+            has_cookie = earlier.ended < later.sent
+            return has_cookie and later.server != earlier.server
+
+        return sum(any(has_moved(*pair) for pair in pairwise(each)) for each in self._histories.values())
+
+
+class Browser(Http):
+    """One client with its own cookies, which never expire."""
+
+    def __init__(self, method, **options):
+        super().__init__(method, **options)
+        self._jar = {}
+
+    def cookie_jar(self, _load):
+        return self._jar
+
+    def more_headers(self):
+        return [] if self._jar else [("accept", "text/html")]
