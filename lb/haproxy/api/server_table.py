@@ -37,6 +37,7 @@ TABLE_TIMEOUT = 5.0
 MAX_PARTIAL_BACKENDS = 32
 """A read of more backends is a full read, so that the command line stays short."""
 
+_FIXED_REUSE = re.compile(r"^Version: 3\.0\.(1[1-9]|[2-9]\d)", re.MULTILINE)  # has HAProxy's commit 5fda64e87
 _HEADER = re.compile(rf"\n{STATE_VERSION}\n# be_id .*\n")
 _BACKEND_ROWS = re.compile(r"(\d+ ([^ \n]+) ).*\n(?:\1.*\n)*")
 _STABLE_COLUMNS = re.compile(r"\d+ [^ ]+ \d+ ([^ ]+) ([^ ]+) \d+ (\d+) " + "[^ ]+ " * 11 + r"(\d+) .*\n")
@@ -67,6 +68,11 @@ class ServerTable:
     def digest(self, variable: str) -> str | None:
         """Return the digest in `variable`, or None if the worker has none or the read did not ask for it."""
         return parse_digest(self._head, variable)
+
+    @property
+    def reuses_moved_connections(self) -> bool:
+        """Whether a connection that is busy during ``set server … addr`` gets further requests."""
+        return self.version < (3, 2) and not _FIXED_REUSE.search(self._head)
 
     def is_current(self, backends: Iterable[str]) -> bool:
         """Return whether the read that returned this table asked the worker about all `backends`."""

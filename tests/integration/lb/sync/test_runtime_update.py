@@ -19,6 +19,7 @@ from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
+from tests.integration.lb.haproxy.custom_config import Client
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.sync.applier_harness import (
     QUICK,
@@ -48,6 +49,7 @@ async def test_server_comes_moves_and_goes_without_a_reload(
             applier.want(desired(site.content({"a": a, "b": b}), "b joined"))
             await serve(site, "a", "b")
             applier.want(desired(site.content({"a": a, "b": c}), "b moved"))
+            await runs(site, site.content({"a": a, "b": c}))  # a request in flight could cause a reload
             await serve(site, "a", "c")
             last = site.content({"b": c})
             applier.want(desired(last, "a left"))
@@ -58,6 +60,25 @@ async def test_server_comes_moves_and_goes_without_a_reload(
             assert site.config.read_bytes() == last
             await eventually_async(lambda: len(logged(caplog, "lb.swap")) == 3)
     assert [swap.path for swap in logged(caplog, "lb.swap")] == ["runtime"] * 3
+
+
+async def test_connection_that_is_busy_during_a_move_gets_no_further_request(site: HAProxySite) -> None:
+    gate = Gate()
+    async with web_servers("old", gate=gate) as old, web_servers("new") as new:
+        first, moved = site.content({"a": old["old"]}), site.content({"a": new["new"]})
+        async with site.running(first), applying(site) as applier:
+            await start(site, applier, first)
+            client, first_worker = Client(site), await site.haproxy.identity()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(partial(client.get, keep_alive=True))
+                await eventually_async(lambda: gate.requests)
+                applier.want(desired(moved, "a moved"))
+                await runs(site, moved)
+                gate.open()
+            await client.get(keep_alive=True)  # an old worker may serve one more request
+            assert await client.get() == "new"
+            table = await site.haproxy.runtime.table()
+            assert (table.worker != first_worker) == table.reuses_moved_connections
 
 
 async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: HAProxySite) -> None:
