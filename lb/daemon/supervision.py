@@ -32,7 +32,8 @@ def require_own_sockets(config: LbConfig) -> None:
 
 async def stop_haproxy(supervisor: Supervisor, config: LbConfig) -> int | None:
     """Stop the HAProxy that gossip-lb has started, and return its process ID, or None if there is none."""
-    recorded, master = ProcessRecord(config.beside(RECORD_NAME)).find(), config.sockets.master
+    recorded = await trio.to_thread.run_sync(ProcessRecord(config.beside(RECORD_NAME)).find)
+    master = config.sockets.master
     if recorded is not None:
         await trio.to_thread.run_sync(wait_for_worker, master)
     async with trio.open_nursery() as nursery:

@@ -170,7 +170,7 @@ class DemoCluster:
         if LB in self._processes.by_name:
             await self._processes.stop(LB)
         await self._processes.stop_all()
-        if master := ProcessRecord(self.sandbox.directory / RECORD_NAME).find():
+        if master := await trio.to_thread.run_sync(ProcessRecord(self.sandbox.directory / RECORD_NAME).find):
             with suppress(ProcessLookupError):
                 os.killpg(master.pid, signal.SIGKILL)
 

@@ -51,6 +51,7 @@ def identify(pid: int, planned_file: Path | None = None) -> RunningMaster | None
     """Inspect the HAProxy process `pid`. Return None if it does not exist or cannot be inspected.
 
     `planned_file` is a file that may not exist yet. It is included in `files` if HAProxy loads its directory.
+    This function can block for `EXEC_TIMEOUT` seconds, so async code must call it in a thread.
     """
     try:
         command = _read_command_line(pid)
@@ -128,7 +129,7 @@ class ProcessRecord:
         self._file.save(_RecordedProcess(pid, start_time, _boot_id()))
 
     def find(self) -> RunningMaster | None:
-        """Return the recorded HAProxy if it is still running."""
+        """Return the recorded HAProxy if it is still running. This method blocks as `identify` does."""
         try:
             recorded = self._file.load()
         except SwapError:
