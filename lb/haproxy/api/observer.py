@@ -227,7 +227,8 @@ class WorkerObserver:
         if not all(name in self._backends for name in backends):
             return False
         start, last = trio.current_time(), self.last_reading
-        commands = (f"show stat {self._backends[name].number} 6 -1" for name in backends)
+        # Without the "#", HAProxy would prefer a proxy whose name is that number.
+        commands = (f"show stat #{self._backends[name].number} 6 -1" for name in backends)
         response = await self._socket.ask(";".join(("show info", *commands)))
         info, *tables = response.split("\n\n")
         if parse_identity(info) != last.identity:

@@ -66,7 +66,7 @@ class Worker:
                 await trio.SocketStream(connection).send_all(b"" if self.is_broken else response.encode())
 
     def _table(self, command: str) -> str:
-        wanted, types, _ = map(int, command.removeprefix("show stat ").split())
+        wanted, types, _ = map(int, command.removeprefix("show stat ").removeprefix("#").split())
         rows = [HEADER]
         for backend in (1, 2) if wanted == -1 else (wanted,):
             if types == 6:
@@ -133,7 +133,7 @@ async def test_servers_of_a_large_site_are_read_rarely_unless_their_backend_is_a
         worker.reads.clear()
         worker.requests, worker.status = 1, "DOWN"
         await trio.sleep(2 * IDLE_INTERVAL)
-        assert worker.reads == {BACKENDS: 2, "show stat 1 6 -1": 1}
+        assert worker.reads == {BACKENDS: 2, "show stat #1 6 -1": 1}
         statuses = Counter((name.backend, row.status) for name, row in samples[-1].servers.items())
         assert statuses == {("b1", "DOWN"): size // 2, ("b2", "UP"): size // 2}
 
@@ -241,9 +241,9 @@ async def test_reading_of_a_backend_serves_later_callers_that_need_no_other(tmp_
         await worker.observer.view()
         for others in (None, ["b1", "unknown"]):
             before = trio.current_time()
-            assert await reads_for(["b1"]) == ["show stat 1 6 -1"]
+            assert await reads_for(["b1"]) == ["show stat #1 6 -1"]
             assert await reads_for(["b1"]) == []
-            assert await reads_for(["b2"]) == ["show stat 2 6 -1"]
+            assert await reads_for(["b2"]) == ["show stat #2 6 -1"]
             assert await reads_for(["b1", "b2"]) == []
             assert await reads_for(others) == [ALL]
             assert await reads_for(others) == []
@@ -267,7 +267,7 @@ async def test_backend_with_open_sessions_is_read_as_often_as_the_size_of_the_si
         worker.sessions = 1
         samples = worker.subscribe(0.25)
         await trio.sleep(1.9)
-        assert worker.reads == {ALL: 1, BACKENDS: 7, "show stat 1 6 -1": 3}
+        assert worker.reads == {ALL: 1, BACKENDS: 7, "show stat #1 6 -1": 3}
         await trio.sleep(0.25)
         worker.pid, worker.status = 2, "DOWN"
         await trio.sleep(0.25)
