@@ -24,6 +24,7 @@ LISTENER_SLOTS = 1_000_000_000
 HAProxy has no fetch that tells a backup server in use from an active server.
 """
 HAS_NO_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"
+NO_SERVER_DRAINS = f"{{ connslots 0:{LISTENER_SLOTS + 1} }}"  # the backup server's maxconn plus its maxqueue
 HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""

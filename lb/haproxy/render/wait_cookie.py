@@ -11,9 +11,12 @@ from collections.abc import Iterator
 
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.proxy import Proxy
-from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS
+from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, NO_SERVER_DRAINS
 from lb.haproxy.render.wait_blockers import cookie_name
 
+_LAST_COOKIE = "res.fhdr(set-cookie,-1)"  # HAProxy inserts its cookie after the application's cookies
+_SAVED_COOKIE = "%[var(txn.lb_cookie)]"  # the first pass's copy of the cookie from the second pass
+_HAS_SAVED_COOKIE = "{ var(txn.lb_cookie) -m found }"
 _IS_CACHEABLE = (
     "{ status 200 203 204 206 300 301 404 405 410 414 501 } { res.hdr(cache-control) -m sub max public } "
     "!{ res.hdr(cache-control) private no-cache no-store max-age=0 } METH_GET"
@@ -21,7 +24,7 @@ _IS_CACHEABLE = (
 
 
 def guard_backup_server(proxy: Proxy) -> Iterator[str]:
-    """Yield the rule that cuts off a client's cookies where they name the backup server."""
+    """Yield the rule that keeps a client from choosing the backup server with a cookie."""
     cookie = cookie_name(proxy)
     if proxy.find("use-server", f"%[req.cook({cookie})]"):
         is_named = f"{{ req.cook({cookie}) -m str {WAIT_NAME} }}"
@@ -38,10 +41,10 @@ def restore_in_request(proxy: Proxy, is_backend: str) -> Iterator[str]:
     """Yield the listener's rule that restores what the first pass has removed from the sticky cookie."""
     cookie, server = cookie_name(proxy), "%[var(txn.lb_sticky)]"  # the script's copy of `named_server`
     is_sticky = f"{is_backend} {{ var(txn.lb_sticky) -m found }}"
-    if (line := proxy.find("cookie")) and "prefix" in line.words:
+    if (line := proxy.find("cookie")) and "prefix" in line.words:  # the value was "server~session"
         before_value = f"^((.*; *)?{re.escape(cookie)}=)"
         yield rf"http-request replace-header Cookie '{before_value}(.*)' '\1{server}~\3' if {is_sticky}"
-    elif cookie:
+    elif cookie:  # with ``indirect``, the first pass has removed the whole cookie
         is_missing = f"!{{ req.cook({cookie}) -m found }}"
         yield f"http-request add-header Cookie {cookie}={server} if {is_sticky} {is_missing}"
 
@@ -52,20 +55,24 @@ def keep_in_response(proxy: Proxy) -> Iterator[str]:
     if line is None or "insert" not in line.words:
         return
     if not proxy.has_option("persist") and not proxy.find("force-persist"):
-        # 1. Prevent the expiry, unless a draining server still serves sticky clients.
-        only_backup_has_slots = f"{{ connslots 0:{LISTENER_SLOTS + 1} }}"  # its maxconn plus its maxqueue
-        yield f"ignore-persist if {HAS_NO_SERVER} {only_backup_has_slots}"
-    # 2. If the cookie has expired anyway, put the second pass's cookie in its place. Delete an empty result.
-    last_header = "res.fhdr(set-cookie,-1)"
-    is_sticky_cookie = f"{{ {last_header} -m beg -- '{name}=' }}"
-    yield f"http-response set-var(txn.lb_cookie) {last_header} if {HAS_WAITED} {is_sticky_cookie}"
+        # HAProxy does not expire a cookie that it ignores. A draining server still needs its cookies.
+        yield f"ignore-persist if {HAS_NO_SERVER} {NO_SERVER_DRAINS}"
+    is_sticky_cookie = f"{{ {_LAST_COOKIE} -m beg -- '{name}=' }}"
+    yield f"http-response set-var(txn.lb_cookie) {_LAST_COOKIE} if {HAS_WAITED} {is_sticky_cookie}"
+    yield from _undo_expiry(name)
+    if "preserve" in line.words:
+        return
+    # Without a wait, HAProxy inserts the cookie after the operator's ``http-response`` rules. So hide the
+    # cookie from those rules, and add it again afterwards.
+    add_header = "http-after-response add-header"
+    yield f"http-response lua.gossip_remove_last_cookie if {_HAS_SAVED_COOKIE}"
+    yield f"{add_header} Set-Cookie {_SAVED_COOKIE} if {_HAS_SAVED_COOKIE} !{is_sticky_cookie}"
+    if "nocache" in line.words:
+        yield f"{add_header} Cache-Control private if {_HAS_SAVED_COOKIE} {_IS_CACHEABLE}"
+
+
+def _undo_expiry(name: str) -> Iterator[str]:
+    """Yield the rules that replace an expired cookie with the saved cookie, and delete an empty result."""
     expired = f"'^{re.escape(name)}=; Expires=.*'"
-    yield f"http-after-response replace-header Set-Cookie {expired} %[var(txn.lb_cookie)] if {HAS_WAITED}"
+    yield f"http-after-response replace-header Set-Cookie {expired} {_SAVED_COOKIE} if {HAS_WAITED}"
     yield f"http-after-response del-header Set-Cookie if {HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"
-    if "preserve" not in line.words:
-        # 3. Hide the cookie from the operator's ``http-response`` rules, as HAProxy does without a wait.
-        has_cookie, add = "{ var(txn.lb_cookie) -m found }", "http-after-response add-header"
-        yield f"http-response lua.gossip_remove_last_cookie if {has_cookie}"
-        yield f"{add} Set-Cookie %[var(txn.lb_cookie)] if {has_cookie} !{is_sticky_cookie}"
-        if "nocache" in line.words:
-            yield f"{add} Cache-Control private if {has_cookie} {_IS_CACHEABLE}"

@@ -1,6 +1,6 @@
 """The lines of the listener that holds a request between its two passes through a backend. No I/O.
 
-`lb.haproxy.render.waiting` shows the passes, and docs/design/architecture.md lists the ``txn.lb_`` variables.
+`lb.haproxy.render.waiting` explains the passes and their ``txn.lb_`` variables.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,11 @@
 """The lines of a backend that a waiting request passes twice, as `lb.haproxy.render.waiting` shows. No I/O.
 
 The lines make the two passes act like one, so that each of the operator's rules runs once. The PROXY protocol
-carries the client's address to the second pass. Both passes share one section, so conditions select the pass.
+carries the client's address to the second pass. Both passes share one section, so conditions select the pass:
+
+- `_WILL_WAIT`: the first pass, while the request is on its way to the listener.
+- `_SECOND_PASS`: the request comes from the listener.
+- `HAS_WAITED`: the first pass again, with the listener's response.
 """
 
 from collections.abc import Iterator
@@ -19,8 +23,8 @@ from lb.haproxy.render.wait_listener import ERROR_HEADER, ERRORS, Listener, can_
 SERVER_ID = 2**31 - 1
 """Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
-_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass, on its way to the listener
-_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"  # a request that comes from the listener
+_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
+_SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -30,11 +34,31 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield from abort_option(proxy)
     yield _backup_server(proxy, listener.socket)
     yield "# Prepare a request that will wait. Its second pass skips all later request rules."
-    yield from _prepare_wait(proxy, listener)
-    yield from _remove_first_forwardfor(proxy)
-    yield f"http-request allow if {_SECOND_PASS}"
+    yield from _request_rules(proxy, listener)
     yield "# Give a request that has waited the same response as any other request."
-    yield from _first_pass_errors()
+    yield from _response_rules(proxy)
+
+
+def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
+    # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
+    if not proxy.find("use_backend"):
+        yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
+        yield from _extend_server_timeout(proxy, listener)
+    yield NO_SERVER_RULE
+    yield from wait_cookie.guard_backup_server(proxy)
+    yield from _identify_request(proxy, listener)
+    if can_second_pass_retry(proxy, listener):  # only one pass may retry
+        yield f"http-request disable-l7-retry if {_WILL_WAIT}"
+    yield from _remove_first_forwardfor(proxy)
+    yield f"http-request allow if {_SECOND_PASS}"  # the operator's rules have run in the first pass
+
+
+def _response_rules(proxy: Proxy) -> Iterator[str]:
+    # The listener lacks the frontend's error pages, so the first pass repeats the second pass's errors.
+    yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
+    for status in ERRORS:
+        yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
     yield f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}"
     yield from wait_cookie.keep_in_response(proxy)
     yield from _skip_response_rules_in_one_pass(proxy)
@@ -47,6 +71,7 @@ def abort_option(proxy: Proxy) -> Iterator[str]:
 
 
 def _backup_server(proxy: Proxy, socket: str) -> str:
+    """Return the server that leads to the listener. It cancels the default options that suit real servers."""
     words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
     words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
@@ -56,22 +81,21 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
     return " ".join(words)
 
 
-def _prepare_wait(proxy: Proxy, listener: Listener) -> Iterator[str]:
-    """Yield the rules that prepare a request for the listener, if the backend has no other server."""
-    yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
-    # In a ``listen`` section, these rules would also apply to the requests for other backends.
-    if not proxy.find("use_backend"):
-        yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
-        if (timeout := proxy.find("timeout", "server")) and seconds_of(timeout.words[-1]) != 0:
-            with_wait = f"be_server_timeout,add({listener.milliseconds})"
-            yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
-    yield NO_SERVER_RULE  # responds with 503 if the script has found HAProxy full, or the wait has timed out
-    yield from wait_cookie.guard_backup_server(proxy)
+def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    """Yield the rule that adds the wait to ``timeout server``, because the first pass sees a slow server."""
+    timeout = proxy.find("timeout", "server")
+    if timeout is not None and seconds_of(timeout.words[-1]) != 0:  # 0 means no timeout
+        with_wait = f"be_server_timeout,add({listener.milliseconds})"
+        yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
+
+
+def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    """Yield the rules that give a request an ID, and keep that ID in a stick table during the first pass.
+
+    Unread data hides from the listener that a client has gone. So the script polls the table instead.
+    """
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
-    # Unread data hides that a client has gone. The script polls this entry, which ends with the first pass.
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
-    if can_second_pass_retry(proxy, listener):
-        yield f"http-request disable-l7-retry if {_WILL_WAIT}"
 
 
 def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:
@@ -83,13 +107,6 @@ def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:
     exception = f" !{{ src {values['except']} }}" if "except" in values else ""
     header = values.get("header", "X-Forwarded-For")
     yield f"http-request lua.gossip_remove_last_header {header} if {_SECOND_PASS}{exception}"
-
-
-def _first_pass_errors() -> Iterator[str]:
-    """Yield the rules that replace the listener's error page. `HAS_WAITED` is true only in a first pass."""
-    yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
-    for status in ERRORS:
-        yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
 
 
 def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:

@@ -7,6 +7,16 @@ the request until the backend has a server, and then sends it through the backen
     client -> frontend -> backend -> backup server -> listener -> backend -> server
               '--------- first pass ----------'       '----- second pass -----'
 
+Each pass is an HTTP transaction with its own ``txn.`` variables. A request takes these steps:
+
+1. The first pass sets ``lb_will_wait`` if the backend has only its backup server.
+2. The listener stores the deadline in ``lb_wait``, and the server of the sticky cookie in ``lb_sticky``. It
+   sets ``lb_untried`` if no pass has retried the request. Then the request waits.
+3. If the request may not wait or has waited in vain, the script sets ``lb_no_server``, which causes a 503.
+4. The second pass sets ``lb_responded`` when a server responds. Any other response is HAProxy's own.
+5. The first pass stores the status of HAProxy's own error in ``lb_error``, and sends its frontend's page
+   instead. It keeps the sticky cookie that the second pass has inserted in ``lb_cookie``.
+
 After a reload, the old worker gets no more servers. So it ends each wait at once, and the backup server takes
 the request to the new worker's listener. The socket is abstract, because a chroot would hide a file.
 
