@@ -27,9 +27,9 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[Sent]:
     commands: list[Sent] = []
     ask = CommandSocket.ask
 
-    async def record(socket: CommandSocket, command: str, *timeout: float | None) -> str:
+    async def record(socket: CommandSocket, command: str, *timeout: float | None, **options) -> str:
         commands.append(Sent(trio.current_time(), command))
-        return await ask(socket, command, *timeout)
+        return await ask(socket, command, *timeout, **options)
 
     monkeypatch.setattr(CommandSocket, "ask", record)
     return commands

@@ -7,6 +7,7 @@ from contextlib import suppress
 import pytest
 import trio
 
+from gossip.errors import LocalProtocolError
 from lb.haproxy.api.command_socket import CommandSocket, TimedOutError
 from lb.policy.view import ServerName, Traffic
 from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, Gate, free_port, web_servers
@@ -56,3 +57,17 @@ async def test_frozen_old_worker_leaves_the_master_usable_and_is_asked_again_onc
             os.kill(old, signal.SIGCONT)
         await eventually_async(responds)
         gate.open()
+
+
+async def test_payload_reaches_the_worker_directly_and_through_the_master(site):
+    path = site.directory / "map"
+    path.touch()
+    config = site.content({}) + f"    http-request set-var(txn.a) path,map({path})\n".encode()
+    admin, master = CommandSocket(site.sockets.admin, COMMAND_TIMEOUT), site.haproxy.master
+    async with site.running(config):
+        await admin.ask(f"add map {path}", payload=["a 1", "b 2"])
+        await master.socket.ask(f"@!{(await master.processes()).worker} add map {path}", payload=["c 3"])
+        assert (await admin.ask(f"show map {path}")).split()[1::3] == ["a", "b", "c"]
+    for payload in (["secret", ""], ["secret\n"], ["secret"] * 3000):
+        with pytest.raises(LocalProtocolError, match=r"^(?!.*secret)"):
+            await admin.ask("add map", payload=payload)
