@@ -146,7 +146,7 @@ class ServerView(Struct, frozen=True, gc=False):
     unchanged_for: int = 0  # seconds since the server last went up or down
     is_backup: bool = False
     is_excluded: bool = False  # it would get no requests even if it were undrained
-    has_cookie: bool = False  # clients with its persistence cookie reach it even while it is drained
+    cookie: str = ""  # the value of its persistence cookie
     has_upgrades: bool = False  # it has sent a 1xx response, so its requests may be WebSockets
     queued: int = 0  # the `requests` that have not been sent to the server yet
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
@@ -160,6 +160,11 @@ class ServerView(Struct, frozen=True, gc=False):
     def is_usable(self) -> bool:
         """Whether the server gets requests, or would as soon as the other servers are drained."""
         return self.traffic.is_usable
+
+    @property
+    def has_cookie(self) -> bool:
+        """Whether clients with a persistence cookie reach the server even while it is drained."""
+        return bool(self.cookie)
 
     @property
     def is_http(self) -> bool:

@@ -104,7 +104,7 @@ def test_each_column_reaches_its_field():
         status="UP",
         unchanged_for=4,
         is_backup=True,
-        has_cookie=True,
+        cookie="a",
         has_upgrades=True,
         attempts=AttemptCounters(
             started=90, retried=8, informational=5, faults=19, server_aborts=11, client_aborts=12
