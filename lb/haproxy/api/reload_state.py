@@ -1,7 +1,7 @@
 """Builds the server state file that carries runtime state from the old worker to the new one. No I/O.
 
 The file should carry only what the new worker cannot read from its configuration: the states and weights that
-were set through the Runtime API, and which servers are DOWN.
+were set through the Runtime API, and which servers are DOWN or in slow start.
 
 The unfiltered output of ``show servers state`` is not suitable, because HAProxy lets it override the new
 configuration. It would restore the old port of a server whose address has changed (HAProxy issues 1412, 2103
@@ -10,7 +10,6 @@ forever after the operator has removed the health check that marked it DOWN.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import pairwise
 
 from lb.haproxy.api.show_servers import (
     COLUMNS,
@@ -19,17 +18,21 @@ from lb.haproxy.api.show_servers import (
     STATE_VERSION,
     AdminState,
     Fields,
+    admin_state,
+    has_check,
     is_in_maintenance,
     is_unresolved,
     parse_table,
 )
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.config.parser import DEFAULT_WEIGHT, ServerAddress
+from lb.haproxy.config.parser import DEFAULT_WEIGHT, ServerAddress, server_options
 from lb.haproxy.config.proxy import written_weight
 from lb.policy.view import ServerName
 
 EMPTY_STATE = f"{STATE_VERSION}\n".encode()
-_UNCHECKED = {"srv_op_state": "2", "srv_check_status": "1", "srv_check_result": "0"}
+_RUNNING = "2"
+_CHECK_SWITCHES = frozenset(("check", "no-check", "agent-check", "no-agent-check"))
+_UNCHECKED = {"srv_op_state": _RUNNING, "srv_check_status": "1", "srv_check_result": "0"}
 """The fields for a server that is running and has not been checked yet.
 
 The check status must not be 0, which means "no check". HAProxy would then ignore the server's checks.
@@ -42,30 +45,31 @@ def build_state_file(
     """Return the state file for a new worker that will load `config`.
 
     `table` is the old worker's response to ``show servers state``, and `before` is the old worker's
-    configuration. Servers whose address has changed are left out. If `before` is None (unknown), all servers
-    start as running. The servers that `table` lacks start with their `states`: otherwise they would receive
-    requests until a command changes their state.
+    configuration. `before` may be None (unknown). A server with a new address keeps only its admin state.
+    The servers that `table` lacks start with their `states`: otherwise they would receive requests until a
+    command changes their state.
 
     Raises:
         HAProxyError: `table` is not a response to ``show servers state``.
     """
-    running = parse_table(table)
     rows: list[Fields] = []
-    for address, fields in running.items():
+    fresh = dict(states)  # the admin states of the servers that carry nothing else
+    for address, fields in parse_table(table).items():
         name, wanted = address.name, config.addresses.get(address.name)
         is_named = wanted == ServerAddress(name, None, address.port)  # configured by host name
         if is_unresolved(fields) or not (is_named or wanted == address):
+            fresh[name] = admin_state(int(fields["srv_admin_state"])) or AdminState.READY
             continue
+        fresh.pop(name, None)
         row = {**fields, "srv_fqdn": "-", "srv_addr": "-" if is_named else fields["srv_addr"]}
-        is_checked_alike = before and _health_settings(before, name) == _health_settings(config, name)
-        if is_in_maintenance(fields) or not is_checked_alike:
+        if not _keeps_health(name, fields, config, before):
             row |= _UNCHECKED
         if before is not None:
             row |= _weight_fields(_weight(before, name), _weight(config, name))
+            if _has_only_health(row) and _is_nearly_down(row, _all_options(before, name)):
+                continue
         rows.append(row)
-    present = {address.name for address in running}
-    new = (address for name, address in config.addresses.items() if name not in present)
-    return _format((*rows, *_state_rows(new, states)))
+    return _format((*rows, *_state_rows(config.addresses.values(), fresh)))
 
 
 def _options(config: ParsedConfig, name: ServerName) -> tuple[str, ...]:
@@ -76,23 +80,53 @@ def _weight(config: ParsedConfig, name: ServerName) -> int | None:
     return written_weight(_options(config, name))
 
 
-def _health_settings(config: ParsedConfig, name: ServerName) -> list[object]:
-    """Return every setting that can affect whether the server is UP, following ``track`` options.
+def _all_options(config: ParsedConfig, name: ServerName) -> Mapping[str, str]:
+    """Return the options of a server, including those of ``default-server``."""
+    proxy = config.proxies.get(name.backend)
+    return server_options((*(proxy.default_options if proxy else ()), *_options(config, name)))
 
-    The weight is left out, because it does not affect health.
-    """
-    settings: list[object] = []
-    seen: set[ServerName] = set()
-    while name not in seen and name.backend in config.proxies:
-        seen.add(name)
-        options = _options(config, name)
-        weight_index = options.index("weight") if "weight" in options else len(options)
-        settings += [line.words for line in config.proxies[name.backend].effective_lines]
-        settings += config.addresses.get(name), options[:weight_index] + options[weight_index + 2 :]
-        tracked = next((value for word, value in pairwise(options) if word == "track"), name.server)
-        backend, _, server = tracked.rpartition("/")
+
+def _keeps_health(
+    name: ServerName, fields: Fields, config: ParsedConfig, before: ParsedConfig | None
+) -> bool:
+    """Return whether a server keeps its health. It must not if nothing would ever mark it UP again."""
+    if is_in_maintenance(fields):
+        return False
+    options = _all_options(config, name)
+    is_still_checked = "check" in options and "no-check" not in options
+    if has_check(fields) and is_still_checked:
+        return True
+    return before is not None and _health_sources(before, name) == _health_sources(config, name)
+
+
+def _health_sources(config: ParsedConfig, name: ServerName) -> Mapping[ServerName, object]:
+    """Return the address and the kinds of checks of a server, and of each server that it tracks."""
+    sources = {}
+    while name not in sources:
+        options = _all_options(config, name)
+        sources[name] = config.addresses.get(name), options.keys() & _CHECK_SWITCHES
+        backend, _, server = options.get("track", name.server).rpartition("/")
         name = ServerName(backend or name.backend, server)
-    return settings
+    return sources
+
+
+def _has_only_health(row: Fields) -> bool:
+    """Return whether no command has set the state or the weight of a server."""
+    return row["srv_admin_state"] == "0" and row["srv_uweight"] == row["srv_iweight"]
+
+
+def _is_nearly_down(row: Fields, options: Mapping[str, str]) -> bool:
+    """Return whether a running server has failed at least half of the checks that would mark it DOWN.
+
+    HAProxy forgets the failed checks of a server in the state file, so reloads could keep a hung server UP.
+    A server that the file omits is DOWN after its next failed check.
+    """
+    rise, fall = options.get("rise", "2"), options.get("fall", "3")  # HAProxy's defaults
+    are_numbers = rise.isdecimal() and fall.isdecimal()
+    if not are_numbers or row["srv_op_state"] != _RUNNING:
+        return False
+    checks_left = int(row["srv_check_health"]) - int(rise) + 1
+    return 0 < checks_left <= int(fall) / 2
 
 
 def _weight_fields(old: int | None, new: int | None) -> dict[str, str]:

@@ -16,15 +16,16 @@ COLUMNS = (
     "srvrecord",
 )  # fmt: skip
 """The columns that a state file requires. The later, optional columns would override the configuration."""
-_NUMERIC_COLUMNS = ("srv_op_state", "srv_admin_state", "srv_check_state", "srv_port")
+_NUMERIC_COLUMNS = ("srv_op_state", "srv_admin_state", "srv_check_health", "srv_check_state", "srv_port")
 _NUMBER = re.compile("[0-9]{1,10}")
 _STOPPED = 0  # SRV_ST_STOPPED
 _CHECK_CONFIGURED = 0x02  # CHK_ST_CONFIGURED
 DRAINED_BY_COMMAND = 0x08  # SRV_ADMF_FDRAIN
 MAINTENANCE_BY_COMMAND = 0x01  # SRV_ADMF_FMAINT
-_DISABLED = 0x04  # SRV_ADMF_CMAINT
+_TRACKED = 0x02  # SRV_ADMF_IMAINT
+_DISABLED = 0x04  # SRV_ADMF_CMAINT, which remains after a command has enabled the server
 _UNRESOLVED = 0x20  # SRV_ADMF_RMAINT
-_MAINTENANCE = 0x01 | 0x02 | 0x04 | 0x20 | 0x40  # forced, inherited, by configuration, resolution, host name
+_MAINTENANCE = MAINTENANCE_BY_COMMAND | _TRACKED | _UNRESOLVED  # SRV_ADMF_MAINT
 
 Fields = Mapping[str, str]
 """One server's line, by `COLUMNS`."""
