@@ -25,10 +25,9 @@ from msgspec.structs import replace
 
 from gossip.errors import is_transient
 from gossip.system.atomic_file import overwrite_file, replace_file
-from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import CommandSocket, HAProxyError, UnreachableError, first_existing
 from lb.haproxy.api.master import POLL_INTERVAL, Master, Processes, ReloadError
-from lb.haproxy.api.old_worker_routing import reroute_commands
+from lb.haproxy.api.old_workers import OldWorkers
 from lb.haproxy.api.reload_state import EMPTY_STATE, admin_state_file, build_state_file
 from lb.haproxy.api.runtime import RuntimeApi
 from lb.haproxy.api.server_table import ServerTable
@@ -36,7 +35,7 @@ from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.parser import ServerAddress
-from lb.policy.view import ServerName, Servers, WorkerIdentity, WorkerView
+from lb.policy.view import ServerName, WorkerIdentity, WorkerView
 from lb.system.offload import offload
 
 DEFAULT_RELOAD_TIMEOUT = 5.0
@@ -85,6 +84,7 @@ class HAProxy:
         self.master = Master(CommandSocket(sockets.master, runtime_timeout, sockets.other_masters))
         self.runtime = RuntimeApi(CommandSocket(sockets.admin, runtime_timeout))
         self.observer = self.runtime.observer
+        self._old_workers = OldWorkers(self.master.socket, self.observer)
         self.sockets = sockets
         self._saved_states = EMPTY_STATE
         self._reload_timeout = reload_timeout
@@ -275,8 +275,8 @@ class HAProxy:
     async def old_requests(self, current: WorkerView) -> Counter[ServerName]:
         """Return the requests in flight in the workers that are older than the one that `current` shows.
 
-        This first routes the old workers away from drained servers. An old worker therefore sends a drained
-        server no more requests than these.
+        This first reroutes the old workers. So they send no further request to a server that the current
+        worker avoids.
 
         Raises:
             HAProxyError: a worker does not respond, or HAProxy has been reloaded since `current` was read.
@@ -288,19 +288,9 @@ class HAProxy:
             raise HAProxyError("a worker does not respond")
         requests = Counter[ServerName]()
         for worker in found.old_workers:
-            old = await self._old_servers(worker)
+            old = await self._old_workers.servers(worker)
             requests.update({name: each.requests for name, each in old.items()})
         return +requests
-
-    async def _old_servers(self, worker: int) -> Servers:
-        """Ask an old worker through the master. A reload of the master can cut the response off anywhere."""
-        response = await self.master.socket.ask(f"@!{worker} {show_stat.COMMAND}")
-        is_table = response.startswith("#")
-        if response and not is_table:  # the master says that the worker has exited
-            return {}
-        if not (is_table and response.endswith("\n\n")):
-            raise UnreachableError(f"haproxy's worker {worker} did not send its complete statistics")
-        return (await show_stat.parse(response))[0]
 
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
@@ -310,14 +300,9 @@ class HAProxy:
         try:
             # Rerouting matters most right after a reload, when the master is briefly unreachable.
             processes = await self.master.wait_until_reachable(trio.current_time() + REROUTE_TIMEOUT)
-            current = (await self.observer.view()).servers if processes.old_workers else {}
-            for worker in processes.old_workers:
-                old = await self._old_servers(worker)
-                for command in reroute_commands(old, current, worker):
-                    await self.master.socket.ask(f"experimental-mode on;@!{worker} {command}")
+            return await self._old_workers.reroute(processes.old_workers)
         except HAProxyError:
             return False
-        return True
 
     async def _build_state_file(
         self, config: ParsedConfig, before: ParsedConfig | None, states: Mapping[ServerName, AdminState]

@@ -1,70 +1,131 @@
-"""Builds the commands that route the last requests of old workers away from drained servers. No I/O.
+"""Decides how an old worker routes its last requests, so that they follow the current worker. No I/O.
 
-After a reload, the old worker finishes its requests in flight. It also serves one more request on each open
-client connection. Its servers cannot be drained: HAProxy 2.6 to 3.2 respond with "Proxy is disabled".
+After a reload, the old worker serves one more request on each open client connection. On a busy site, these
+are thousands of requests. The old worker runs no health checks, and its servers cannot be drained: HAProxy
+responds with "Proxy is disabled".
 
-An old worker does still accept ``set var``. The default template therefore gives each backend a
-``use-server`` rule that reads a process variable. Setting that variable sends all remaining requests of the
-old worker to one server that stays in rotation. A single server is enough, because each connection has at
-most one request left.
+An old worker does still accept changes of maps and variables. So each backend has a ``use-server`` rule that
+reads a map. The map is empty until the two workers disagree about a server. It then gets these entries:
+
+    web              balancing    what is outdated in the backend ``web`` (`Outdated`)
+    0/slot/web       web-1        a request goes to the server of a random slot,
+    1/slot/web       web-2
+    f3a9/cookie/web  web-1        unless its cookie is listed, in which case the rule does not apply
 """
 
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from enum import StrEnum
+from heapq import merge
+from itertools import count, islice, repeat
 
-from lb.haproxy.api.runtime_commands import require_safe_name
-from lb.policy.view import ServerName, Servers
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.policy.validation import is_safe_name
+from lb.policy.view import ServerName, Servers, ServerView, Traffic
 
+MAP = "/dev/././null"
+"""Before HAProxy 3.0, a map needs a file. The spelling keeps this map apart from an operator's empty map."""
+SLOTS_VARIABLE = "proc.lb_slots"
+"""The number of slots of each backend. The variable is unset in the current worker, which skips the rule."""
+MIN_SLOTS = 40
+SLOTS_PER_SERVER = 2
+"""With two slots for each server, rounding gives no server more than 1.5 times its share."""
 NO_SERVER = "+"
-"""An invalid server name. It makes HAProxy ignore the ``use-server`` rule and balance as usual."""
+"""An invalid server name, which makes HAProxy balance as usual."""
+
+_CHOICE = f"%[rand,mod({SLOTS_VARIABLE})"
+_LEGACY_VARIABLE = "proc.lb_use_"
+_REMOVED = ServerView(Traffic.MAINTENANCE)
+
+_Pairs = Mapping[ServerName, tuple[ServerView, ServerView]]
+"""The servers of one backend that an old worker can reach, as the old and the current worker see them."""
 
 
-def use_server_rule(backend: str) -> str:
-    """Return the ``use-server`` rule for `backend`. Without this rule, old workers cannot be rerouted."""
-    return f"use-server %[var({_variable_name(backend)})] if {{ var({_variable_name(backend)}) -m found }}"
+class Outdated(StrEnum):
+    """What would take an old worker's request to a server that the current worker avoids."""
+
+    BALANCING = "balancing"
+    COOKIES = "cookies"  # only these, so a backend without a cookie keeps its own algorithm
 
 
-def reroute_commands(old: Servers, current: Servers, worker: int = 0) -> Iterator[str]:
-    """Yield the commands that restrict an old worker to servers that the current worker has in rotation.
-
-    `old` and `current` are the servers of the two workers. `worker` is the old worker's pid. It selects
-    the target server, so that several old workers are spread over the servers.
-    """
-    in_use = _serving(current)
-    backends: dict[str, set[ServerName]] = defaultdict(set)
-    for name in _serving(old):
-        backends[name.backend].add(name)
-    allowed: dict[str, list[ServerName]] = defaultdict(list)
-    for name, row in old.items():
-        if name in in_use and row.is_usable and row.address == current[name].address:
-            allowed[name.backend].append(name)
-    with_backup = {name.backend for name, row in old.items() if row.is_backup}
-    for backend, used_by_old in backends.items():
-        targets = (
-            [] if used_by_old <= set(allowed[backend]) else _targets(allowed[backend], used_by_old, current)
-        )
-        if targets:
-            target = require_safe_name(targets[worker % len(targets)])
-            yield f"set var {_variable_name(backend)} str({target.server})"
-        elif backend in with_backup:  # the worker may have been routed to a backup server earlier
-            yield f"set var {_variable_name(backend)} str({NO_SERVER})"
+def use_server_rule(backend: str, cookie: str = "") -> str:
+    """Return the rule of `backend`. `cookie` is the expression for a request's persistence cookie, if any."""
+    rule = f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})] if {{ var({SLOTS_VARIABLE}) -m found }}"
+    outdated = f"str({backend}),map({MAP})"
+    if not cookie:
+        return f"{rule} {{ {outdated} -m str {Outdated.BALANCING} }}"
+    return f"{rule} {{ {outdated} -m found }} !{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m found }}"
 
 
-def _targets(allowed: list[ServerName], used_by_old: set[ServerName], current: Servers) -> list[ServerName]:
-    """Return the `allowed` servers that may receive all requests of an old worker.
-
-    `used_by_old` are the servers that the old worker has in rotation.
-    """
-    if any(name in current and current[name].is_down and not current[name].is_backup for name in used_by_old):
-        # Rerouting is not repeated when the active server recovers, so a backup server would stay in use.
-        allowed = [name for name in allowed if not current[name].is_backup]
-    least_throttled = max((current[name].slow_start for name in allowed), default=0)
-    return [name for name in allowed if current[name].slow_start == least_throttled]
+def is_use_server_rule(words: Sequence[str]) -> bool:
+    """Return whether a line of haproxy.cfg is the `use_server_rule` of this or an earlier release."""
+    return " ".join(words[:2]).startswith((f"use-server {_CHOICE}", f"use-server %[var({_LEGACY_VARIABLE}"))
 
 
-def _serving(servers: Servers) -> set[ServerName]:
-    return {name for name, server in servers.items() if server.traffic.gets_requests}
+def count_slots(old: Servers) -> int:
+    """Return the number of slots for an old worker with the servers `old`. The number never changes."""
+    sizes = Counter(name.backend for name in old)
+    return max(MIN_SLOTS, SLOTS_PER_SERVER * max(sizes.values(), default=0))
 
 
-def _variable_name(backend: str) -> str:
-    return f"proc.lb_use_{backend.replace('-', '_')}"
+def map_entries(old: Servers, current: Servers) -> Iterator[str]:
+    """Yield the lines of the map. `old` and `current` are the servers of the two workers."""
+    slots = count_slots(old)
+    for backend, pairs in _by_backend(old, current).items():
+        if any(_has_left_rotation(*pair) for pair in pairs.values()):
+            yield f"{backend} {Outdated.BALANCING}"
+        elif not all(_is_reachable(now) for _, now in pairs.values()):
+            yield f"{backend} {Outdated.COOKIES}"
+        else:
+            continue
+        for slot, server in enumerate(_fill_slots(pairs, slots)):
+            yield f"{slot}/slot/{backend} {server}"
+        for name, (before, now) in pairs.items():
+            if _is_reachable(now):
+                cookies = dict.fromkeys((name.server, *before.cookie.split()))
+                yield from (f"{cookie}/cookie/{backend} {name.server}" for cookie in cookies)
+
+
+def legacy_commands(old: Servers, current: Servers) -> Iterator[str]:
+    """Yield the commands for a worker with the rule of 0.9.0 or earlier, which reads one server's name."""
+    for backend, pairs in _by_backend(old, current).items():
+        if not is_safe_name(backend):  # an operator's own backend, which has no rule
+            continue
+        variable = _LEGACY_VARIABLE + backend.replace("-", "_")
+        departed = [now for before, now in pairs.values() if _has_left_rotation(before, now)]
+        # Retries hide most failures of a DOWN server, so that server is not worth flooding another server.
+        if any(not each.is_down for each in departed):
+            yield f"set var {variable} str({_fill_slots(pairs, 1)[0]})"
+        elif any(before.is_backup for before, _ in pairs.values()):  # the variable may name the backup server
+            yield f"set var {variable} str({NO_SERVER})"
+
+
+def _by_backend(old: Servers, current: Servers) -> Mapping[str, _Pairs]:
+    """Pair the servers of the two workers. A backend without current servers has nothing to follow."""
+    backends = {name.backend for name in current}
+    pairs: dict[str, dict[ServerName, tuple[ServerView, ServerView]]] = defaultdict(dict)
+    for name, before in old.items():
+        if name.backend in backends and _is_reachable(before):
+            now = current.get(name, _REMOVED)
+            pairs[name.backend][name] = before, (now if now.address == before.address else _REMOVED)
+    return pairs
+
+
+def _fill_slots(pairs: _Pairs, slots: int) -> list[str]:
+    """Return a server's name for each slot, in proportion to the weights in the current worker."""
+    weights = {name.server: now.weight for name, (_, now) in pairs.items() if now.traffic.gets_requests}
+    if not weights:
+        # With `wait_for_server`, this server leads to the current worker. Otherwise HAProxy ignores the name.
+        return [WAIT_NAME] * slots
+    # The D'Hondt method: each slot goes to the server that it overloads least.
+    loads = (zip(count(1 / weight, 1 / weight), repeat(server)) for server, weight in weights.items())
+    return [server for _, server in islice(merge(*loads), slots)]
+
+
+def _has_left_rotation(before: ServerView, now: ServerView) -> bool:
+    return before.traffic.gets_requests and not now.traffic.gets_requests
+
+
+def _is_reachable(server: ServerView) -> bool:
+    """Return whether a cookie or a ``use-server`` rule can select `server`. A mere drain prevents neither."""
+    return server.traffic not in (Traffic.DOWN, Traffic.MAINTENANCE)

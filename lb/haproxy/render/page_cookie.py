@@ -18,7 +18,8 @@ from lb.haproxy.config.parser import WAIT_NAME
 COOKIE_SECONDS = 30
 LOADING_SECONDS = 2
 """Seconds after a balanced page in which further pages follow the cookie."""
-PAGE_SERVER_RULE = "use-server %[var(txn.lb_page_server)] if { var(txn.lb_page_server) -m found }"
+PAGE_SERVER = "var(txn.lb_page_server)"
+PAGE_SERVER_RULE = f"use-server %[{PAGE_SERVER}] if {{ {PAGE_SERVER} -m found }}"
 _ATTRIBUTES = "Path=/; HttpOnly; SameSite=Lax%[var(txn.lb_page_secure)]"
 
 

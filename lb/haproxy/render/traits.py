@@ -1,6 +1,6 @@
 """Reads from haproxy.cfg how a backend treats its drained and failed servers. No I/O."""
 
-from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.api.old_worker_routing import is_use_server_rule
 from lb.haproxy.config.parsed_config import ParsedConfig
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.wait_for_server import waits_for_server
@@ -46,10 +46,6 @@ def _may_select_primary(proxy: Proxy) -> bool:
 
 def _has_persistence(proxy: Proxy) -> bool:
     """Return whether a rule of `proxy` ties clients to a server, even while that server is drained."""
-    rules = (
-        line
-        for line in proxy.effective_lines
-        if line.words[0] in ("cookie", "stick", "persist", "use-server")
-    )
-    temporary = use_server_rule(proxy.section.name), PAGE_SERVER_RULE
-    return any(" ".join(line.words) not in temporary for line in rules)
+    lines = (line.words for line in proxy.effective_lines)
+    rules = (words for words in lines if words[0] in ("cookie", "stick", "persist", "use-server"))
+    return any(" ".join(words) != PAGE_SERVER_RULE for words in rules if not is_use_server_rule(words))

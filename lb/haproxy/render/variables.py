@@ -14,7 +14,7 @@ from lb.haproxy.render import backend_rules, routes
 from lb.haproxy.render.basic_auth import auth_rules
 from lb.haproxy.render.binds import has_tls, with_ipv6
 from lb.haproxy.render.https import forwarding_rules
-from lb.haproxy.render.page_cookie import PAGE_SERVER_RULE, page_rules
+from lb.haproxy.render.page_cookie import PAGE_SERVER, PAGE_SERVER_RULE, page_rules
 from lb.haproxy.render.render_config import DEFAULTS, Frontend, RenderConfig
 from lb.haproxy.render.resilience_defaults import Resilience
 from lb.haproxy.render.template_use import Variables
@@ -106,6 +106,7 @@ class TemplateVariables(Struct, frozen=True):
         # A request that has waited skips the later rules, which it has passed already.
         rules += (*waiting.lines, *auth_rules(backend.name, settings.basic_auth, settings.basic_auth_paths))
         resilience = additions.resilience.get(backend.name, Resilience())
+        cookie_sample = PAGE_SERVER if PAGE_SERVER_RULE in last_rules else resilience.cookie
         return {
             **{key: getattr(settings, key) for key in (*settings.__struct_fields__, "timeouts", "is_tcp")},
             "name": backend.name,
@@ -114,7 +115,7 @@ class TemplateVariables(Struct, frozen=True):
             "tolerance": resilience.tolerance,
             "affinity_lines": list(resilience.affinity_lines),
             "rules": rules,
-            "use_server": use_server_rule(backend.name),
+            "use_server": use_server_rule(backend.name, cookie_sample),
             "has_own_use_server": any("use-server" in line for line in settings.lines),
             "cookie_server_rules": last_rules,
             "servers": tuple(map(_server_variables, backend.servers)),

@@ -2,7 +2,7 @@
 
 Any process may reload or restart HAProxy. A new worker knows no drains, and it may have loaded a haproxy.cfg
 that lacks the newest servers. Old workers keep their connections, and must not send requests to a server that
-has been drained since.
+has been drained or marked DOWN since.
 
 Once all servers have their states, the monitor only follows the shared poll (`lb.haproxy.api.observer`). A
 new worker shows there, and so does a state that an operator sets. While a server is drained, that poll would
@@ -107,6 +107,7 @@ class WorkerMonitor:
                 must_steer = True
             if is_full := trio.current_time() >= self._full_at:
                 self._full_at = trio.current_time() + RESYNC_INTERVAL
+                must_steer = True  # a server may have gone DOWN, which an old worker does not notice
             is_done = await self._reconcile(is_full=is_full)
             if is_full and not is_done:
                 self._full_at = -math.inf

@@ -22,7 +22,7 @@ from tests.e2e.departures.grid import Cookie, haproxy_folder
 from tests.e2e.departures.trial import LEAVE_TIMEOUT
 from tests.support.agents import OURS
 from tests.support.certificates import client_context, issue
-from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, REQUEST_TIMEOUT, Traffic
+from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, Traffic
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import eventually
 
@@ -85,11 +85,11 @@ class Trial:
             self._start_host()
             if self.cell.change is Change.ROLLBACK:
                 self._add_route()
-            with self.site.load([traffic], timeout=REQUEST_TIMEOUT) as self._load:
+            with self.site.load([traffic], max_in_flight=size.browsers) as self._load:
                 self._wait_for_all_browsers()
                 self._change()
                 self._event()
-                self._wait_for_all_browsers()
+                self._load.wait_for(size.browsers * 3 // 2)  # also requests on new connections
             if not self.cell.may_reload:
                 eventually(lambda: self._count_workers() == 1, what="the end of an old worker")
             return Result(

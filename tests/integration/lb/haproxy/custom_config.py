@@ -39,12 +39,15 @@ class Client:
     def __init__(self, site: HAProxySite) -> None:
         self._connection = HTTPConnection(HOST, site.port, timeout=20)
 
-    async def get(self, *, keep_alive: bool = False) -> str | None:
+    async def get(self, *, keep_alive: bool = False, **headers: str) -> str | None:
         """Send a request and return the name of the server that responded, or None if no server did."""
-        return await trio.to_thread.run_sync(self._get, keep_alive)
+        return await trio.to_thread.run_sync(self._get, keep_alive, headers)
 
-    def _get(self, keep_alive: bool) -> str | None:
-        self._connection.request("GET", "/")
+    def close(self) -> None:
+        self._connection.close()
+
+    def _get(self, keep_alive: bool, headers: Mapping[str, str]) -> str | None:
+        self._connection.request("GET", "/", headers=headers)
         response = self._connection.getresponse()
         body = response.read().decode()
         if not keep_alive:

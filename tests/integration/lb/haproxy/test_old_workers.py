@@ -1,62 +1,198 @@
 """Old workers send their last requests only to servers that the current worker would choose."""
 
+import shutil
+from collections import Counter
+from contextlib import asynccontextmanager
+
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.old_worker_routing import NO_SERVER, reroute_commands
+from lb.haproxy.api.old_worker_routing import NO_SERVER, legacy_commands, map_entries, use_server_rule
+from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.renderer import Renderer
+from lb.policy.plan import Backend, Plan
+from lb.policy.view import ServerName, ServerView, Traffic
 from tests.integration.lb.haproxy.custom_config import Client, configuration
 from tests.support.real_haproxy import HAProxySite, web_servers
-from tests.support.waiting import eventually_async
+from tests.support.waiting import TIMEOUT, eventually_async
 from tests.unit.lb.view.views import row, servers
 
 UP, DRAIN, DOWN = (row(status) for status in ("UP", "DRAIN", "DOWN"))
 BACKUP = row("UP", bck=1)
+RULE = use_server_rule("web").encode()
+RULE_OF_0_9_0 = b"use-server %[var(proc.lb_use_web)] if { var(proc.lb_use_web) -m found }"
+THREE = dict.fromkeys("abc", "")
+
+
+def slots_by_server(old, current):
+    return Counter(line.split()[1] for line in map_entries(old, current) if "/slot/" in line)
 
 
 @pytest.mark.parametrize(
-    ("old", "current", "targets"),
+    ("old", "current", "targets", "legacy_target"),
     [
-        ((UP, UP), (UP, UP), set()),
-        ((UP, UP), (DRAIN, UP), {"b"}),
-        ((UP, UP), (DRAIN, DRAIN), set()),
-        ((UP, UP), (row("UP", addr="10.0.0.9:80"), UP), {"b"}),
-        ((UP, UP, UP), (DRAIN, UP, UP), {"b", "c"}),
-        ((UP, UP, UP), (DRAIN, row("UP", weight=0), UP), {"c"}),
-        ((UP, UP, UP), (DRAIN, row("UP", throttle=5), UP), {"c"}),
-        ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), {"b"}),
-        ((UP, BACKUP), (DRAIN, BACKUP), {"b"}),
-        ((UP, BACKUP), (DOWN, BACKUP), {NO_SERVER}),
+        ((UP, UP), (UP, UP), "", None),
+        ((DRAIN, DOWN, UP), (DRAIN, DOWN, UP), "", None),
+        ((UP, UP), (), "", None),
+        ((UP, UP), (DRAIN, UP), "b", "b"),
+        ((UP, UP), (DOWN, UP), "b", None),
+        ((UP, DRAIN, DOWN), (DRAIN, UP, UP), "b", "b"),
+        ((UP, UP), (DRAIN, DRAIN), [WAIT_NAME], WAIT_NAME),
+        ((UP, UP), (row("UP", addr="10.0.0.9:80"), UP), "b", "b"),
+        ((UP, UP, UP), (DRAIN, UP, row("UP", weight=2)), "bc", "c"),
+        ((UP, UP, UP), (DRAIN, row("UP", weight=0), UP), "c", "c"),
+        ((UP, UP, BACKUP), (DRAIN, UP, BACKUP), "b", "b"),
+        ((UP, BACKUP), (DRAIN, BACKUP), "b", "b"),
+        ((UP, BACKUP), (DOWN, BACKUP), "b", NO_SERVER),
     ],
 )
-def test_old_worker_is_routed_to_a_server_in_rotation(old, current, targets):
+def test_old_worker_is_routed_to_the_servers_in_rotation(old, current, targets, legacy_target):
     tables = servers(*old), servers(*current)
-    commands = {command for worker in range(6) for command in reroute_commands(tables[0], tables[1], worker)}
-    assert commands == {f"set var proc.lb_use_web str({target})" for target in targets}
+    assert set(slots_by_server(*tables)) == set(targets)
+    expected = [f"set var proc.lb_use_web str({legacy_target})"] if legacy_target else []
+    assert list(legacy_commands(*tables)) == expected
 
 
-@pytest.mark.haproxy
-@pytest.mark.trio
-async def test_keep_alive_clients_reach_the_backup_only_while_it_is_in_use(site: HAProxySite) -> None:
-    lines = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
-    admin = CommandSocket(site.sockets.admin, 5.0)
-    async with web_servers(*lines) as ports, site.running(configuration(site, ports, lines)):
-        clients = [Client(site) for _ in range(4)]
+@given(st.lists(st.integers(1, 256), min_size=1), st.integers(1, 40))
+def test_no_server_gets_more_than_one_and_a_half_times_its_share(weights, copies):
+    weights = weights * copies
+    current = {ServerName("web", str(n)): ServerView(Traffic.ACTIVE, weight=w) for n, w in enumerate(weights)}
+    slots = slots_by_server({ServerName("web", "gone"): ServerView(Traffic.ACTIVE), **current}, current)
+    slots_per_weight = slots.total() / sum(weights)
+    assert all(count <= 1.5 * weights[int(name)] * slots_per_weight for name, count in slots.items())
+
+
+class OldWorker:
+    """A worker that a reload has replaced, with clients that can each send one more request to it."""
+
+    def __init__(self, site, clients):
+        self._site, self._clients = site, clients
+
+    async def follow(self, command):
+        """Send `command` to the current worker, and reroute the old worker."""
+        assert not (await CommandSocket(self._site.sockets.admin, TIMEOUT).ask(command)).strip()
+        await eventually_async(self._site.haproxy.reroute_old_workers)
+
+    async def servers(self, requests=30, **headers):
+        return {await self._clients.pop().get(**headers) for _ in range(requests)}
+
+
+@asynccontextmanager
+async def old_worker(site: HAProxySite, content: bytes, next_content: bytes = b""):
+    async with site.running(content):
+        clients = [Client(site) for _ in range(100)]
         for client in clients:
             await client.get(keep_alive=True)
         old = await site.haproxy.identity()
-        await site.haproxy.master.reload(trio.current_time() + 20)
+        site.config.write_bytes(next_content or content)
+        await site.haproxy.master.reload(trio.current_time() + TIMEOUT)
 
         async def is_replaced() -> bool:
             return await site.haproxy.identity() not in (None, old)
 
         await eventually_async(is_replaced)
-        for command, expected in (
-            ("set server web/a state drain", {"b"}),
-            ("set server web/b state drain", {"sorry"}),
-            ("set server web/a state ready;set server web/b state ready", {"a", "b"}),
-        ):
-            await admin.ask(command)
-            assert await site.haproxy.reroute_old_workers()
-            assert await clients.pop().get() in expected
-        await clients.pop().get()
+        try:
+            yield OldWorker(site, clients)
+        finally:
+            for client in clients:
+                client.close()
+
+
+@pytest.mark.haproxy
+@pytest.mark.trio
+class TestClients:
+    @pytest.mark.parametrize("rule", [RULE, RULE_OF_0_9_0], ids=["current", "upgrade"])
+    async def test_reach_the_backup_only_while_it_is_in_use(self, site, rule):
+        lines = {"sorry": "backup", "zero": "weight 0", "a": "", "b": ""}
+        async with web_servers(*lines) as ports:
+            content = configuration(site, ports, lines).replace(RULE, rule)
+            async with old_worker(site, content) as worker:
+                for command, expected in (
+                    ("set server web/a state drain", {"b"}),
+                    ("set server web/b state drain", {"sorry"}),
+                    ("set server web/a state ready;set server web/b state ready", {"a", "b"}),
+                ):
+                    await worker.follow(command)
+                    assert await worker.servers() == expected
+
+    async def test_are_spread_over_a_thousand_servers_with_long_names(self, site):
+        async with web_servers(*THREE) as ports:
+            many = {f"{n:063}": ports["b" if n < 500 else "c"] for n in range(999)} | {"a": ports["a"]}
+            lines = dict.fromkeys(many, "") | {"a": "weight 256"}
+            async with old_worker(site, configuration(site, many, lines)) as worker:
+                await worker.follow("set server web/a state drain")
+                assert await worker.servers(90) == {"b", "c"}
+
+    @pytest.mark.parametrize(
+        ("mode", "suffix"), [("insert", ""), ("prefix", "~session"), ("insert", "|Zabcd")]
+    )
+    async def test_follow_their_cookie_as_in_the_current_worker(self, site, mode, suffix):
+        lines = {name: f"cookie value-{name}" for name in THREE}
+        async with web_servers(*lines) as ports:
+            own_file = configuration(site, ports, lines, [f"cookie ID {mode}"]).replace(RULE, b"")
+            renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
+            async with old_worker(site, renderer.render(Plan((Backend("web", ()),)))) as worker:
+                await worker.follow("set server web/a state drain")
+                assert await worker.servers(15, cookie=f"ID=value-a{suffix}") == {"a"}
+                assert await worker.servers(cookie="ID=unknown") == {"b", "c"}
+                await worker.follow("set server web/a state maint")
+                assert await worker.servers(cookie=f"ID=value-a{suffix}") == {"b", "c"}
+                assert await worker.servers(15, cookie=f"ID=value-b{suffix}") == {"b"}
+
+    async def test_lose_the_cookie_of_a_server_whose_drain_began_before_the_reload(self, site):
+        lines = {"a": "cookie a weight 0", "b": "cookie b"}
+        async with web_servers(*lines) as ports:
+            rule = use_server_rule("web", "req.cook(ID)").encode()
+            content = configuration(site, ports, lines, ["cookie ID insert"]).replace(RULE, rule)
+            async with old_worker(site, content) as worker:
+                await worker.follow("set server web/a state maint")
+                assert await worker.servers(cookie="ID=a") == {"b"}
+
+    async def test_keep_their_hash_while_the_rotation_is_unchanged(self, site):
+        async with web_servers(*THREE) as ports:
+            content = configuration(site, ports, THREE | {"a": "weight 0"}, ["balance source"])
+            async with old_worker(site, content) as worker:
+                await worker.follow("set server web/a state maint")
+                assert len(await worker.servers()) == 1
+
+    async def test_ignore_a_backend_with_a_similar_name(self, site):
+        async with web_servers(*THREE) as ports:
+            content = configuration(site, ports, THREE)
+            head, backend = content.split(b"\nbackend web")
+            content = head.replace(b"default_backend web", b"default_backend a-b")
+            for name in b"a-b", b"a_b":
+                content += b"\nbackend " + name + backend.replace(b"web", name)
+            async with old_worker(site, content) as worker:
+                await worker.follow("set server a-b/a state drain;set server a_b/b state drain")
+                assert await worker.servers() == {"b", "c"}
+
+    async def test_get_the_files_of_a_page_from_its_server_during_the_grace_period(self, site):
+        use_settings(site, page_cookie="page")
+        async with web_servers(*THREE) as ports, old_worker(site, site.content(ports)) as worker:
+            await worker.follow("set server web/a state drain")
+            assert await worker.servers(cookie="page=a") == {"a"}
+            assert await worker.servers(cookie="page=a", accept="text/html") == {"b", "c"}
+            await worker.follow("set server web/a state maint")
+            assert await worker.servers(cookie="page=a") == {"b", "c"}
+
+    @pytest.mark.parametrize("cookie", ["page_cookie", "sticky_cookie"])
+    async def test_reach_a_newer_server_if_no_other_remains_and_requests_wait(self, site, cookie):
+        use_settings(site, wait_for_server="1m", **{cookie: "ID"})
+        shutil.copy(SCRIPT, site.directory / COPY_NAME)
+        async with web_servers("a", "b") as ports:
+            old, new = (site.content({name: ports[name]}) for name in "ab")
+            async with old_worker(site, old, new) as worker:
+                await worker.follow("set server web/b state ready")
+                assert await worker.servers(cookie="ID=a") == {"b"}
+
+
+def use_settings(site, **settings):
+    config = replace(site.render_config, directory=str(site.directory), timeout_http_keep_alive="5m")
+    site.renderer = Renderer(replace(config, backend={"web": BackendSettings(**settings)}))

@@ -6,13 +6,18 @@ from functools import partial
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.reload_state import build_state_file
 from lb.haproxy.api.show_servers import COLUMNS, AdminState, admin_state, is_in_maintenance
 from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.renderer import Renderer
 from lb.policy.view import ServerName
-from tests.support.real_haproxy import HOST, HAProxySite
+from tests.integration.lb.haproxy.custom_config import configuration
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.haproxy
@@ -107,11 +112,79 @@ async def test_server_whose_check_was_removed_is_no_longer_down(
 
 
 @pytest.mark.trio
-async def test_server_is_no_longer_down_once_the_check_of_its_tracked_server_changes(
+async def test_server_is_no_longer_down_once_its_tracked_server_has_no_check(site: HAProxySite) -> None:
+    old, new = (f"server t {DEAD} {check}; {TRACKING}" for check in ("check", "agent-check agent-port 1"))
+    assert (await after_reload(site, old, new, must_fail=True)).is_up
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        f"server s {DEAD} CHECK",
+        f"default-server CHECK; server s {DEAD}",
+        f"server t {DEAD} CHECK; {TRACKING}",
+    ],
+    ids=["in its line", "for all", "tracked"],
+)
+@pytest.mark.trio
+async def test_server_stays_down_until_a_changed_check_passes(site, pending_check, lines) -> None:
+    old, new = lines.replace("CHECK", "check"), f"timeout server 70s; {lines.replace('CHECK', pending_check)}"
+    assert not (await after_reload(site, old, new, must_fail=True)).is_up
+
+
+@pytest.mark.trio
+async def test_server_stays_down_if_it_gets_an_agent_check_too(site, pending_check) -> None:
+    old, new = f"server s {DEAD} check", f"server s {DEAD} {pending_check} agent-check agent-port 1"
+    assert not (await after_reload(site, old, new, must_fail=True)).is_up
+
+
+@pytest.mark.trio
+async def test_server_that_was_one_check_from_down_is_down_after_one_failed_check(
+    site, pending_check
+) -> None:
+    old, new = f"server s {DEAD} {pending_check}", f"server s {DEAD} check inter 9m fastinter 9m"
+    assert not (await after_reload(site, old, new, then=partial(is_down, site))).is_up
+
+
+@pytest.mark.parametrize(("command", "kept"), [("state drain", AdminState.DRAIN), ("weight 7", 7)])
+@pytest.mark.trio
+async def test_server_that_is_nearly_down_keeps_what_a_command_has_set(site, pending_check, command, kept):
+    line = f"server s {DEAD} {pending_check}"
+    assert kept in await after_reload(site, line, line, f"set server web/s {command}")
+
+
+@pytest.mark.trio
+async def test_server_that_a_command_has_enabled_is_not_in_maintenance(
     site: HAProxySite, pending_check: str
 ) -> None:
-    old, new = (f"server t {DEAD} {check}; {TRACKING}" for check in ("check", pending_check))
-    assert (await after_reload(site, old, new, must_fail=True)).is_up
+    old, new = (f"server s {DEAD} disabled {check}" for check in ("check", pending_check))
+    found = await after_reload(site, old, new, "enable server web/s", must_fail=True)
+    assert found.admin is AdminState.READY
+
+
+@pytest.mark.parametrize("is_generated", [True, False], ids=["generated", "user-managed"])
+@pytest.mark.trio
+async def test_slow_start_continues(site: HAProxySite, is_generated: bool) -> None:
+    async def is_warming_up() -> bool:
+        return (await site.haproxy.observer.view()).servers[S].slow_start < 50
+
+    lines = ("default-server slowstart 1h",)
+    if is_generated:
+        site.renderer = Renderer(replace(site.render_config, backend={"web": BackendSettings(lines=lines)}))
+    else:
+        site.renderer = ManagedBlockRenderer(configuration(site, {}, {}, lines), ["web"], site.render_config)
+    async with web_servers("s") as ports, site.running(site.content(ports)):
+        await site.haproxy.runtime.set_health([S], "down")
+        await eventually_async(is_warming_up)
+        config = parse_config(site.content(ports))
+        old = await site.haproxy.identity()
+        await site.haproxy.load_config(config, config, must_reload=True)
+
+        async def is_replaced() -> bool:
+            return await site.haproxy.identity() not in (None, old)
+
+        await eventually_async(is_replaced)
+        assert await is_warming_up()
 
 
 @pytest.mark.trio
@@ -184,7 +257,7 @@ async def test_tls_and_check_port_come_from_the_new_config(site: HAProxySite) ->
     assert (await after_reload(site, old, new, "set server web/s state drain")).options == ("1", "9")
 
 
-def test_only_servers_with_the_same_address_keep_their_state() -> None:
+def test_moved_server_keeps_only_its_admin_state() -> None:
     table = [
         "1",
         f"# {' '.join(COLUMNS)} srv_use_ssl",
@@ -205,4 +278,5 @@ def test_only_servers_with_the_same_address_keep_their_state() -> None:
         f"# {' '.join(COLUMNS)}",
         "3 web 7 same 10.0.0.1 0 8 3 3 5 6 2 0 6 0 0 1 - 80 -",
         "3 web 7 named - 2 1 3 3 5 1 0 0 6 0 0 1 - 80 -",
+        "1 web 1 moved 10.0.0.9 2 8 100 100 0 1 0 0 0 0 0 0 - 80 -",
     ]

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
+from lb.haproxy.api.old_worker_routing import MAP
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.process.validate import Validator
@@ -410,6 +411,22 @@ async def test_drain_reaches_the_clients_of_an_old_worker(site: HAProxySite) -> 
         assert {await _name(client) for client in clients} == {"b"}
 
 
+async def test_old_worker_avoids_a_server_that_fails_its_checks_after_the_reload(site: HAProxySite) -> None:
+    async with web_servers("a", "b") as ports:
+        content = renew_digest(site.content(ports).replace(b"http-keep-alive 10s", b"http-keep-alive 9m"))
+        async with site.running(content), applying(site) as applier:
+            await start(site, applier, content)
+            clients = [Client(site) for _ in range(6)]
+            for client in clients:
+                await client.get(keep_alive=True)
+            changed = renew_digest(content.replace(b"alive 9m", b"alive 8m"))
+            applier.want(desired(changed, "a reload"))
+            await runs(site, changed)
+            await command(site, "set server web/a check-port 1")
+            await eventually_async(partial(_steers, site, "b"))
+            assert {await client.get() for client in clients} == {"b"}
+
+
 async def _name(client: ClientConnection) -> str:
     status, name, _ = await client.get(closes=False)
     assert status == 200
@@ -419,6 +436,6 @@ async def _name(client: ClientConnection) -> str:
 async def _steers(site: HAProxySite, server: str) -> bool:
     found = await site.haproxy.master.wait_until_reachable(trio.current_time() + 10)
     answers = [
-        await site.haproxy.master.socket.ask(f"@!{old} get var proc.lb_use_web") for old in found.old_workers
+        await site.haproxy.master.socket.ask(f"@!{old} get map {MAP} 0/slot/web") for old in found.old_workers
     ]
-    return any(f"<{server}>" in answer for answer in answers)
+    return any(f'value="{server}"' in answer for answer in answers)

@@ -5,7 +5,9 @@ import re
 import pytest
 
 from gossip.errors import ConfigError
+from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.page_cookie import PAGE_SERVER
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.traits import affinity_of, read_traits
@@ -23,7 +25,11 @@ def lines_of(config, backend):
 def test_key_adds_only_its_own_rules_and_no_affinity(general):
     with_key, without = generated(PAGE, **general), generated({}, **general)
     for name in without.proxies:
-        assert [line for line in lines_of(with_key, name) if "lb_page" not in line] == lines_of(without, name)
+        lines = (
+            line.replace(use_server_rule(name, PAGE_SERVER), use_server_rule(name))
+            for line in lines_of(with_key, name)
+        )
+        assert [line for line in lines if "lb_page" not in line] == lines_of(without, name)
     assert affinity_of(with_key.proxies["api"]) is Affinity.NONE
     assert read_traits(with_key, "api").has_sessions
 

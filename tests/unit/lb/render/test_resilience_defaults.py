@@ -8,7 +8,7 @@ from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
+from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect, tolerance_options
 from lb.policy.plan import PlanConfig, make_plan
 from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
@@ -213,3 +213,15 @@ def test_rule_against_retrying_posts_precedes_user_rules() -> None:
 )
 def test_first_checks_are_hastened_unless_the_operator_has_set_their_spread(line: str, added) -> None:
     assert missing_global_lines(UserConfig(f"global\n    {line}\n".encode())) == added
+
+
+@pytest.mark.parametrize(("own", "rise"), [("", "2"), ("rise 1", None)])
+def test_slow_start_needs_two_checks_unless_the_operator_has_chosen(own: str, rise: str | None) -> None:
+    line = f"default-server slowstart 1m {own}"
+    assert server_options(tolerance_options([line], None).split()).get("rise") == rise
+    assert ("rise 2" in " ".join(protection(line).lines)) == bool(rise)
+
+
+def test_cookie_name_that_would_end_an_expression_stays_out_of_the_rule() -> None:
+    assert "req.cook(ID)" in " ".join(protection("cookie ID insert").lines)
+    assert "req.cook" not in " ".join(protection("cookie a),b insert").lines)

@@ -15,6 +15,7 @@ NEITHER = (
     "balance random(3)",
     "stick-table type ip size 1k",
     use_server_rule("web"),
+    "use-server %[var(proc.lb_use_web)] if { var(proc.lb_use_web) -m found }",  # up to 0.9.0
 )
 
 
