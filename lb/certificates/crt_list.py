@@ -12,6 +12,7 @@ from lb.certificates.published import Certificate
 
 MAX_FILTERS = 100
 """Maximum number of names, and of exceptions, on one line. HAProxy limits a line to 64 KiB."""
+Entries = dict[Path, tuple[str, ...]]
 
 
 def format_crt_list(certificates: Iterable[Certificate]) -> bytes:
@@ -25,10 +26,10 @@ def format_crt_list(certificates: Iterable[Certificate]) -> bytes:
     return os.fsencode("".join(lines))
 
 
-def parse_crt_list(content: bytes) -> dict[Path, tuple[str, ...]]:
-    """Return the combined files in a crt-list, each with its names. A line without filters gives no names."""
-    entries: dict[Path, tuple[str, ...]] = {}
+def parse_crt_list(content: bytes) -> Entries:
+    """Return the combined files in a crt-list, in the list's order and each with its filters."""
+    entries: Entries = {}
     for words in filter(None, map(str.split, os.fsdecode(content).splitlines())):
-        path, names = Path(words[0]), tuple(word for word in words[1:] if not word.startswith("!"))
-        entries[path] = entries.get(path, ()) + names
+        path, filters = Path(words[0]), tuple(words[1:])
+        entries[path] = entries.get(path, ()) + filters
     return entries

@@ -1,33 +1,30 @@
 """The directory of the crt-lists. A ``bind`` line names a list, because it has room for few certificates.
 
-The name of a crt-list is the digest of its content. So a renewed certificate changes haproxy.cfg, and the
-applier reloads HAProxy. All methods block.
+The name of a crt-list is the digest of its content. So a renewed certificate changes haproxy.cfg.
+All methods block.
 """
 
 import hashlib
 import os
-import re
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
 from gossip.system.atomic_file import replace_file
 from gossip.system.safe_read import read_or_empty
-from lb.certificates.crt_list import format_crt_list, parse_crt_list
-from lb.certificates.published import Certificate
+from lb.certificates.crt_list import Entries, format_crt_list, parse_crt_list
+from lb.certificates.published import CRT_LIST_PATH, CRT_LISTS_NAME, Certificate
 
-CRT_LISTS_NAME = ".lb.crt-lists"
 MAX_CRT_LISTS = 200
 """How many crt-lists are kept. A configuration in the history may still name an older list."""
 MAX_FILE_BYTES = 64 * 1024 * 1024
 """Maximum size of a crt-list, and of a configuration that is searched for its list."""
-_CRT_LIST = re.compile(rb"/%s/([0-9a-f]{32})\b" % re.escape(CRT_LISTS_NAME).encode())
 
 
 def list_named_by(config: bytes | None) -> str:
     """Return the name of the crt-list in the HAProxy configuration `config`, or ""."""
-    match = _CRT_LIST.search(config or b"")
-    return match[1].decode() if match else ""
+    match = CRT_LIST_PATH.search(os.fsdecode(config or b""))
+    return match[1] if match else ""
 
 
 def read_config(path: Path) -> bytes:
@@ -52,7 +49,7 @@ class ListFiles:
     def _pinned_names(self) -> set[str]:
         return {list_named_by(read_config(path)) for path in self._configs}
 
-    def read(self, name: str) -> dict[Path, tuple[str, ...]]:
+    def read(self, name: str) -> Entries:
         """Return the entries of the list `name`, or none if the list cannot be read."""
         return parse_crt_list(read_or_empty(self._directory / name, MAX_FILE_BYTES))
 

@@ -97,6 +97,11 @@ def combine(chain: Sequence[x509.Certificate], key: PrivateKeyTypes) -> KeyPair:
     )
 
 
+def fingerprint(pair: KeyPair) -> str:
+    """Return the fingerprint that HAProxy shows for the certificate of `pair`."""
+    return x509.load_pem_x509_certificate(pair.pem).fingerprint(hashes.SHA1()).hex().upper()  # noqa: S303
+
+
 def public_key_of(holder: x509.Certificate | PrivateKeyTypes) -> bytes:
     """Return a value that a certificate shares only with its private key."""
     return holder.public_key().public_bytes(

@@ -1,6 +1,8 @@
 """The immutable values that `lb.certificates.service` publishes. This module does no I/O."""
 
+import re
 from collections.abc import Container
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from enum import Enum, IntEnum, auto
 from pathlib import Path
@@ -10,6 +12,9 @@ from msgspec import Struct
 from lb.certificates.automatic.settings import why_not_ordered
 from lb.certificates.settings import CertificateSettings
 
+CRT_LISTS_NAME = ".lb.crt-lists"
+CRT_LIST_PATH = re.compile(rf"/{re.escape(CRT_LISTS_NAME)}/([0-9a-f]{{32}})\b")
+"""Matches the end of the path of a crt-list that gossip-lb has written. The group is the list's name."""
 RENEWAL_MARGIN = 1 / 6
 """The part of its lifetime in which a certificate is overdue. ACME clients renew when a third is left."""
 HANDOVER_TIME = 600.0
@@ -68,6 +73,16 @@ class Certificate(Struct, frozen=True, kw_only=True):
         """Return whether the certificate is for `host`. A wildcard stands for exactly one label."""
         host = host.lower().removesuffix(".")
         return covers(self.names, host)
+
+
+@dataclass(frozen=True)
+class Replacement:
+    """New content for the certificate that has `position` and the SNI `filters` in a running crt-list."""
+
+    position: int
+    filters: frozenset[str]
+    pem: bytes = field(repr=False)  # contains the private key
+    fingerprint: str
 
 
 class FailedOrder(Struct, frozen=True):

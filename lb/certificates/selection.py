@@ -5,7 +5,7 @@ For each name, the best of the candidates that cover it is served, one for each 
 
 1. A valid certificate is better than one that has expired or is not valid yet.
 2. Then the certificate that more clients trust is better (`Trust`).
-3. Then a certificate that is not in its last ten minutes is better, so that HAProxy is reloaded in time.
+3. Then a certificate that is not in its last ten minutes is better, so that HAProxy is updated in time.
 4. Then the certificate that expires last is better, among those that list the same name.
 
 A certificate that loses by rules 1 to 3 is not served for that name, even if its key type is different or its

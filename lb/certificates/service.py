@@ -31,7 +31,8 @@ from lb.certificates.list_files import ListFiles, list_named_by, read_config
 from lb.certificates.ordering import Ordering
 from lb.certificates.peers import Questions, answer_peers
 from lb.certificates.prerequisites import check_automatic
-from lb.certificates.published import Certificate, CertificateSet, Published, Redirects
+from lb.certificates.published import Certificate, CertificateSet, Published, Redirects, Replacement
+from lb.certificates.renewal import find_replacements
 from lb.certificates.settings import CertificateSettings
 from lb.certificates.store import CertificateStore, Scan
 from lb.certificates.thumbprints import Account, account_paths, choose_account
@@ -112,6 +113,11 @@ class CertificateService:
         failures = self._ordering.failures()
         return replace(self.published.found, certificates=self._listed_in(config), failed_orders=failures)
 
+    def find_renewal(self, running: bytes, desired: bytes, is_certain: bool) -> list[Replacement] | None:
+        """Apply `find_replacements` to the crt-lists of two HAProxy configurations. This method blocks."""
+        old, new = (self._lists.read(list_named_by(config)) for config in (running, desired))
+        return find_replacements(old, new, self._store.copies.load, is_certain=is_certain)
+
     def retry_orders(self) -> None:
         """Repeat the failed orders as soon as the authority's limits allow, because of a possible repair."""
         self._ordering.retry()
@@ -183,8 +189,10 @@ class CertificateService:
                 if pair := copies.load(unknown.name):
                     known[unknown] = copies.describe(pair)
             listed = (
-                replace(known[path], names=names or known[path].names)
-                for path, names in entries.items()
+                replace(
+                    known[path], names=tuple(each for each in filters if each[0] != "!") or known[path].names
+                )
+                for path, filters in entries.items()
                 if path in known
             )
             self._listed = name, tuple(listed)

@@ -8,8 +8,8 @@ One task repeats three steps:
 
 A *round* repeats these steps for one desired configuration, until HAProxy runs it or the next action is to
 wait. A new server takes two actions: `UpdateServers` adds it through the Runtime API, and `WriteFile` brings
-haproxy.cfg up to date. Any other change takes `WriteFile` and then `Reload`. A renewed certificate file
-takes `CheckCertificates` and then `Reload`.
+haproxy.cfg up to date. A renewed certificate takes `WriteFile` and then `Renewal`, and any other change takes
+`WriteFile` and then `Reload`. A changed file of the operator's ``crt`` lines takes `CheckCertificates` first.
 
 If HAProxy rejects the file, haproxy.cfg and the worker stay as they are. If the reload fails, `Rollback`
 restores the last configuration that worked, unless haproxy.cfg is user-managed. In both cases the rejected
@@ -61,6 +61,7 @@ from lb.haproxy.sync.next_action import (
     WriteFile,
     next_action,
 )
+from lb.haproxy.sync.renewal import Renewal
 from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
@@ -294,7 +295,7 @@ class ConfigApplier:
 
     async def _execute(self, action: Action, observed: Observation, this_round: _Round) -> float | None:  # noqa: PLR0911
         """Execute `action`. Return the seconds until the next round, or None if this round continues."""
-        if isinstance(action, UpdateServers | WriteFile | Reload):
+        if isinstance(action, UpdateServers | WriteFile | Renewal | Reload):
             self._report(self._round_status.blocker, self._describe_difference(observed, this_round.desired))
             self._begin_change(observed, this_round)
         match action:
@@ -309,6 +310,8 @@ class ConfigApplier:
                 await self._check_certificates(action.digest, this_round.desired)
             case WriteFile():
                 return await self._write_file(observed.file, this_round, needs_reload=action.needs_reload)
+            case Renewal():
+                return await self._confirm(this_round) if await self._target.renewer.perform(action) else None
             case Reload():
                 return await self._reload(this_round, must_reload=observed.new_certificates is not None)
             case Rollback():

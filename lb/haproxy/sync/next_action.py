@@ -12,8 +12,9 @@ rule that applies wins:
 5. The operator is editing haproxy.cfg, or this configuration was rejected a moment ago: `Wait`.
 6. haproxy.cfg differs: `WriteFile`. The file never waits for the reload, because another process may reload
    HAProxy at any time.
-7. The worker is only slow, the last reload was too recent, or too many old workers are still busy: `Wait`.
-8. Otherwise: `Reload`.
+7. The worker lacks only renewed certificates from gossip-lb's own crt-list: `Renewal`.
+8. The worker is only slow, the last reload was too recent, or too many old workers are still busy: `Wait`.
+9. Otherwise: `Reload`.
 """
 
 import math
@@ -22,6 +23,7 @@ from msgspec import Struct
 
 from lb.haproxy.files.edit_backup import OnForeignEdit
 from lb.haproxy.sync.change_detector import ChangeKind, ExternalChange
+from lb.haproxy.sync.renewal import Renewal
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind
 from lb.haproxy.sync.runtime_update import Mode, ServerUpdate
 from lb.haproxy.sync.status import Blocker
@@ -56,6 +58,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     external_change: ExternalChange | None = None
     mismatch: Mismatch | None = None  # None if the worker is known to run the desired configuration
     update: ServerUpdate | None = None  # what Runtime API commands can achieve; None if nothing
+    renewal: Renewal | None = None  # set if the worker needs nothing else
     new_certificates: str | None = None  # the digest of certificate files that the worker has not loaded
     old_workers: int = 0
     lacks_servers: bool = False  # some desired servers get no requests until a reload
@@ -126,7 +129,7 @@ class Rollback(Struct, frozen=True):
     """Restore the last configuration that worked."""
 
 
-Action = Wait | Confirm | UpdateServers | WriteFile | CheckCertificates | Reload | Rollback
+Action = Wait | Confirm | UpdateServers | WriteFile | CheckCertificates | Renewal | Reload | Rollback
 
 
 def next_action(
@@ -147,7 +150,7 @@ def next_action(
     wait = _write_delay(desired, observed, state, settings)
     if observed.file != desired:
         return wait or WriteFile(needs_reload=observed.mismatch is not None)
-    return wait or _reload_delay(observed, state, settings) or Reload()
+    return wait or observed.renewal or _reload_delay(observed, state, settings) or Reload()
 
 
 def _certificate_action(

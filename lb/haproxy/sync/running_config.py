@@ -159,6 +159,10 @@ class RunningConfig:
         """
         await self._store.stage(coming=content_digest(content))
 
+    async def begin_renewal(self, old: bytes, new: bytes) -> None:
+        """Store that the worker is trusted with both configurations, so that a crash needs no reload."""
+        await self._store.update(content=content_digest(old), coming=content_digest(new))
+
     async def finish_update(self, config: ParsedConfig) -> None:
         """Make the worker report the digest of `config`, and trust it with that configuration alone.
 

@@ -14,6 +14,7 @@ from lb.haproxy.sync.certificate_files import CertificateFiles
 from lb.haproxy.sync.change_detector import ChangeDetector, ExternalChange, FileMode
 from lb.haproxy.sync.next_action import ApplierSettings, Observation
 from lb.haproxy.sync.record_store import WorkerRecordStore
+from lb.haproxy.sync.renewal import FindRenewal, Renewer
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind, RunningConfig
 from lb.haproxy.sync.runtime_update import Mode, RuntimeUpdater
 
@@ -29,9 +30,15 @@ class SyncTarget:
     """
 
     def __init__(
-        self, file: ConfigFile, haproxy: HAProxy, mode: FileMode, *, review: Callable[[], Awaitable[None]]
+        self,
+        file: ConfigFile,
+        haproxy: HAProxy,
+        mode: FileMode,
+        *,
+        review: Callable[[], Awaitable[None]],
+        find_renewal: FindRenewal = lambda *_: None,
     ) -> None:
-        """Create the owners. `AdminStates` explains `review`."""
+        """Create the owners. `AdminStates` explains `review`. Without `find_renewal`, renewals reload."""
         store = WorkerRecordStore(file)
         self.file = file
         self.haproxy = haproxy
@@ -40,6 +47,7 @@ class SyncTarget:
         self.certificates = CertificateFiles(file, haproxy)
         self.admin_states = AdminStates(haproxy, store, review)
         self.updater = RuntimeUpdater(haproxy, self.running, self.admin_states)
+        self.renewer = Renewer(haproxy, self.running, self.certificates, find_renewal)
 
     async def observe(
         self, desired: ParsedConfig, settings: ApplierSettings, *, is_full: bool = True
@@ -53,7 +61,7 @@ class SyncTarget:
             self.running.note_file(await self.running.parse(expected, desired))
         await self.certificates.follow(desired.content)
         is_written = file == desired.content
-        update, new_certificates = None, None
+        update, renewal, new_certificates = None, None, None
         try:
             table, mismatch = await self._compare_worker(desired, is_full=is_full)
             if is_written and change is None:
@@ -69,6 +77,8 @@ class SyncTarget:
         else:
             if mismatch is not None and settings.mode is Mode.AUTO:
                 update = await self.updater.plan(desired, table)
+            if is_written and update is not None and update.is_done:
+                renewal = await self.renewer.plan(desired, table)
             if mismatch is None and is_written:
                 new_certificates = await self.certificates.unloaded_digest(table.worker)
         needs_reload = mismatch is not None or new_certificates is not None
@@ -79,6 +89,7 @@ class SyncTarget:
             external_change=change,
             mismatch=mismatch,
             update=update,
+            renewal=renewal,
             new_certificates=new_certificates,
             old_workers=old_workers,
             lacks_servers=is_crowded and await self.haproxy.lacks_servers(desired),

@@ -270,20 +270,21 @@ def test_two_balancers_drop_no_request_and_keep_an_idle_websocket_open(site: Ref
         with no_failed_requests(site, "renewal"):
             type_on([first], *blocks(ACME_CLIENTS, "Test a renewal"))
             wait_for_certificate(site, first)
-        renewed = time.monotonic()
-        assert reloaded.echo("after the reload") == "after the reload"
+        assert reloaded.echo("after the renewal") == "after the renewal"
         damage_certificate(site, "half-written file", "fullchain.pem", "head -c 700 /root/intact")
         damage_certificate(site, "wrong key", "privkey.pem", f"echo '{issue(SHOP).key.decode()}'")
         with no_failed_requests(site, "new route"):
             add_route(site)
+        routed = time.monotonic()
+        assert reloaded.echo("after the reload") == "after the reload"
         site.add_dns_records(first)
         with no_failed_requests(site, "dry run, restart and renewal"):
             check_dry_run(site)
             type_on([first], *blocks(ACME_CLIENTS, "Test a renewal"))
             wait_for_certificate(site, first)
 
-        assert not reloaded.stays_idle(renewed + IDLE_SECONDS + 10 - time.monotonic())
-        log.info("the reload closed a WebSocket %.0f s after the renewal", time.monotonic() - renewed)
+        assert not reloaded.stays_idle(routed + IDLE_SECONDS + 10 - time.monotonic())
+        log.info("the reload closed a WebSocket %.0f s after the new route", time.monotonic() - routed)
         assert idle.stays_idle(opened + IDLE_SECONDS + 10 - time.monotonic())
         assert idle.echo("still open") == "still open"
         log.info("a WebSocket is open after %.0f idle seconds", time.monotonic() - opened)

@@ -150,5 +150,7 @@ def test_crt_list_has_every_name_in_lines_that_haproxy_accepts():
     large, small = certificate(*names, exceptions=names), certificate("*.a", exceptions=("b.a",))
     content = format_crt_list([small, large])
     assert content.startswith(f"{small.path} *.a !b.a\n".encode())
-    assert parse_crt_list(content) == {small.path: small.names, large.path: names}
+    entries = parse_crt_list(content)
+    assert entries[small.path] == ("*.a", "!b.a")
+    assert tuple(each for each in entries[large.path] if not each.startswith("!")) == names
     assert max(map(len, content.splitlines())) < 64 * 1024

@@ -28,6 +28,7 @@ from lb.haproxy.sync.next_action import (
     WriteFile,
     next_action,
 )
+from lb.haproxy.sync.renewal import Renewal
 from lb.haproxy.sync.running_config import Mismatch, MismatchKind
 from lb.haproxy.sync.runtime_update import ServerUpdate
 from lb.haproxy.sync.status import Blocker
@@ -131,6 +132,7 @@ OBSERVATIONS = combinations(
     external_change=[None, *map(ExternalChange, ChangeKind)],
     mismatch=[None, MISMATCH],
     update=[None, UPDATE],
+    renewal=[None, Renewal(None, None, [], None, "new")],
     new_certificates=[None, "new"],
     old_workers=[0, SETTINGS.max_old_workers],
 )
@@ -167,13 +169,15 @@ def expected_action(observed, state, on_foreign_edit):
     can_update = not matches and observed.update is not None and state.updates == 0
     may_change = may_act and not can_update and kind is not ChangeKind.USER_EDIT and state.rejected is None
     may_reload = may_change and observed.file == NEW and state.reloaded_at == 0 and observed.old_workers == 0
+    is_outdated = not matches or is_renewed
     conditions = {
         Rollback: state.needs_rollback,
         Confirm: may_act and matches and not is_unchecked and not is_renewed,
         CheckCertificates: may_act and matches and is_unchecked,
         UpdateServers: may_act and can_update,
         WriteFile: may_change and observed.file != NEW,
-        Reload: may_reload and (not matches or is_renewed),
+        Renewal: may_change and observed.file == NEW and is_outdated and observed.renewal is not None,
+        Reload: may_reload and is_outdated and observed.renewal is None,
     }
     [action] = [action for action, holds in conditions.items() if holds] or [Wait]
     return action

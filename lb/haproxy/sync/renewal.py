@@ -1,0 +1,82 @@
+"""Gives the worker renewed certificates without a reload, which would close its WebSockets.
+
+haproxy.cfg is swapped first, so that a restart of HAProxy serves the new certificates. gossip-lb may crash
+after any later step, so the steps have this order:
+
+1. Record the coming configuration and certificate files.
+2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
+3. Make the worker report the new digest, and record that the renewal is complete.
+"""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+import trio
+from msgspec import Struct
+
+from lb.certificates.published import Replacement
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
+from lb.haproxy.api.server_table import ServerTable
+from lb.haproxy.api.ssl_certificates import replace_certificates
+from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.sync.certificate_files import CertificateFiles, Loaded
+from lb.haproxy.sync.running_config import RunningConfig
+from lb.haproxy.sync.runtime_or_reload import may_be_renewal
+from lb.policy.view import WorkerIdentity
+
+log = logging.getLogger("lb")
+
+FindRenewal = Callable[[bytes, bytes, bool], list[Replacement] | None]
+"""The type of `lb.certificates.service.CertificateService.find_renewal`."""
+
+
+class Renewal(Struct, frozen=True):
+    """Replace certificates through the Runtime API, after which the worker runs `desired`."""
+
+    running: ParsedConfig
+    desired: ParsedConfig
+    replacements: list[Replacement]
+    loaded: Loaded
+    files_digest: str  # of all certificate files that `desired` names
+
+
+class Renewer:
+    """Plans and performs the renewals of the worker behind `haproxy`."""
+
+    def __init__(
+        self, haproxy: HAProxy, running: RunningConfig, files: CertificateFiles, find: FindRenewal
+    ) -> None:
+        self._haproxy, self._running, self._files, self._find = haproxy, running, files, find
+        self._failed: WorkerIdentity | None = None  # the worker that needs a reload after a failed renewal
+
+    async def plan(self, desired: ParsedConfig, table: ServerTable) -> Renewal | None:
+        """Return the renewal that makes the worker of `table` run `desired`, or None if there is none."""
+        running, is_trusted = await self._running.identify(table) or (desired, False)
+        if not is_trusted or table.worker == self._failed or not may_be_renewal(running, desired):
+            return None
+        # Read before the comparison, so that a later change of the operator's own files causes a reload.
+        digest = await self._files.digest(desired.content)
+        loaded = await self._files.loaded_with(table.worker, running.content)
+        if digest is None or loaded is None:
+            return None
+        is_certain = not loaded.coming
+        found = await trio.to_thread.run_sync(self._find, running.content, desired.content, is_certain)
+        return None if found is None else Renewal(running, desired, found, loaded, digest)
+
+    async def perform(self, renewal: Renewal) -> bool:
+        """Carry out `renewal`, and return whether that worked. If not, the worker needs a reload."""
+        worker = renewal.loaded.worker
+        await self._running.begin_renewal(renewal.running.content, renewal.desired.content)
+        await self._files.record(worker, renewal.loaded.digest, coming=renewal.files_digest)
+        try:
+            await replace_certificates(self._haproxy.sockets.admin, renewal.replacements)
+            with suppress(TimedOutError):  # a busy worker stores the digest later
+                await self._running.finish_update(renewal.desired)
+        except HAProxyError as error:
+            self._failed = worker
+            log.warning("cannot replace certificates by commands: reloading", extra={"reason": str(error)})
+            return False
+        await self._files.record(worker, renewal.files_digest)
+        return True
