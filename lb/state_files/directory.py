@@ -5,6 +5,7 @@ relative to the descriptor, and never through a symbolic link. Before anything i
 verifies that the path still leads to the locked directory.
 """
 
+import ctypes
 import os
 import stat
 import threading
@@ -21,6 +22,8 @@ from lb.state_files.lock import DirectoryLock
 FDINFO = Path("/proc/self/fdinfo")
 TEMP_PREFIX = ".lb."
 TEMP_SUFFIX = ".tmp"
+RENAME_NOREPLACE, RENAME_EXCHANGE = 1, 2
+_renameat2 = getattr(ctypes.CDLL(None), "renameat2", lambda *_: -1)  # older versions of musl lack it
 
 
 class SwapError(GossipError):
@@ -84,8 +87,7 @@ class Directory:
             if (held.st_dev, held.st_ino) == (found.st_dev, found.st_ino):
                 return
             if Path(os.path.realpath(self.path)) != self.path:
-                reason = f"{self.path} was replaced by a symbolic link: nothing is written"
-                raise SwapError(reason)
+                raise SwapError(f"{self.path} was replaced by a symbolic link: nothing is written")
             self._hold_recreated(self._fd)
 
     def open(self, name: str, flags: int, mode: int = 0) -> int:
@@ -179,12 +181,17 @@ class Directory:
         """Rename a file over another file. With `sync`, the rename survives a power failure."""
         os.replace(self._at(source), self._at(target), src_dir_fd=self._fd, dst_dir_fd=self._fd)
         if sync:
-            self._sync()
+            self.sync()
+
+    def exchange(self, source: str, target: str) -> bool:
+        """Rename `source` to `target`, and any old `target` to `source`. Return False if that fails."""
+        rename = partial(_renameat2, self._fd, os.fsencode(source), self._fd, os.fsencode(target))
+        return self._fd is not None and any(rename(flag) == 0 for flag in (RENAME_NOREPLACE, RENAME_EXCHANGE))
 
     def link(self, source: str, target: str) -> None:
         """Create a hard link. Unlike `rename`, this never replaces an existing file."""
         os.link(self._at(source), self._at(target), src_dir_fd=self._fd, dst_dir_fd=self._fd)
-        self._sync()
+        self.sync()
 
     def unlink(self, name: str) -> None:
         """Remove a file, if it exists and can be removed."""
@@ -226,15 +233,15 @@ class Directory:
     def _at(self, name: str) -> str:
         return str(self.path / name) if self._fd is None else name
 
-    def _sync(self) -> None:
+    def sync(self) -> None:
+        """Make the names in the directory survive a power failure."""
         if self._fd is not None:
             os.fsync(self._fd)
 
 
 def _mount_id(descriptor: int) -> str:
     """Return the mount ID of an open file, or "" if it is unknown."""
-    try:
+    with suppress(OSError):
         lines = (FDINFO / str(descriptor)).read_text("ascii").splitlines()
-    except OSError:
-        return ""
-    return next((line for line in lines if line.startswith("mnt_id:")), "")
+        return next((line for line in lines if line.startswith("mnt_id:")), "")
+    return ""

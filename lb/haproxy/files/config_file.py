@@ -185,9 +185,8 @@ class ConfigFile:
             RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
-        with self.files.candidate(
-            self.target.name, _within_limit(with_installed_script(content))
-        ) as candidate:
+        content = _within_limit(with_installed_script(content))
+        with self.files.candidate(self.target.name, content) as candidate:
             self._validate(candidate, shown_as)
         return self._validator.warnings
 
@@ -220,11 +219,8 @@ class ConfigFile:
             if self.read_sibling(candidate.name) != content:
                 reason = "differs from what was written to it: another process is changing it"
                 raise SwapError(f"{candidate} {reason}")
-            if may_replace is not None and self.read() not in may_replace:
-                raise ChangedError(f"{self.target} was changed by another process during the update")
-            if may_replace is not None and is_being_written(self.target):
-                raise SwapError(f"another process is still writing {self.target}")
-            self._replace(candidate)
+            self._require_unedited(self.target, may_replace)
+            self._replace(candidate, may_replace)
         if self.read() != content:
             raise ChangedError(f"{self.target} was changed by another process right after the update")
         return True
@@ -244,9 +240,8 @@ class ConfigFile:
         Raises:
             SwapError: the file could not be written. The previous version is kept.
         """
-        if self.read_good() == content:
-            return
-        self.write_sibling(self.good_path.name, content)
+        if self.read_good() != content:
+            self.write_sibling(self.good_path.name, content)
 
     def write_sibling(self, name: str, content: bytes) -> None:
         """Atomically write the file `name` next to the target, with the target's owner and mode.
@@ -268,11 +263,12 @@ class ConfigFile:
         prefix = f"{self.target.name}.{kind}-"
         copies = sorted(name for name in self.files.names() if name.startswith(prefix))
         if copies and self._read_optional(copies[-1]) == content:
+            with suppress(OSError):  # the attempt that made this copy may have ended before its sync
+                self.files.sync()
             return self.directory / copies[-1]
         if len(copies) >= MAX_COPIES:
-            raise SwapError(
-                f"{self.directory} has {len(copies)} files {prefix}*: delete those no longer needed",
-            )
+            advice = "delete those no longer needed"
+            raise SwapError(f"{self.directory} has {len(copies)} files {prefix}*: {advice}")
         stamp = strftime("%Y%m%dT%H%M%SZ", gmtime())
         with self.files.candidate(prefix, content) as candidate:
             for suffix in ("", *(f"-{number}" for number in range(2, MAX_COPIES + 2))):
@@ -302,10 +298,8 @@ class ConfigFile:
             return
         was_exposed, self._is_exposed = self._is_exposed, not self._hide_existing(self.target.name)
         if self._is_exposed and not was_exposed:
-            do = "give the file a group that only HAProxy is in, and mode 640"
-            log.warning(
-                "other users can read a password in haproxy.cfg", extra={"file": self.target, "do": do}
-            )
+            extra = {"file": self.target, "do": "give the file a group that only HAProxy is in, and mode 640"}
+            log.warning("other users can read a password in haproxy.cfg", extra=extra)
 
     def _hide_old_copies(self) -> None:
         """Hide the passwords in the copies that earlier releases wrote with the target's mode."""
@@ -354,9 +348,26 @@ class ConfigFile:
         if problem is not None:
             raise RejectedError(problem)
 
-    def _replace(self, candidate: Path) -> None:
+    def _require_unedited(self, path: Path, may_replace: Collection[bytes | None] | None) -> None:
+        self.files.check()
+        has_writer = may_replace is not None and is_being_written(path)  # it may finish after the read
+        if may_replace is not None and self.read_sibling(path.name) not in may_replace:
+            raise ChangedError(f"{self.target} was changed by another process during the update")
+        if has_writer:
+            raise SwapError(f"another process is still writing {self.target}")
+
+    def _replace(self, candidate: Path, may_replace: Collection[bytes | None] | None) -> None:
         try:
-            self.files.rename(candidate.name, self.target.name)
+            # An exchange keeps the old file, which may have been edited since the check. NFS cannot do it.
+            if may_replace is not None and self.files.exchange(candidate.name, self.target.name):
+                try:
+                    self._require_unedited(candidate, may_replace)
+                except SwapError:
+                    self.files.rename(candidate.name, self.target.name)
+                    raise
+                self.files.sync()
+            else:
+                self.files.rename(candidate.name, self.target.name)
         except OSError as error:
             raise SwapError(f"cannot rename {candidate} to {self.target}: {error.strerror}") from error
         if self._lost:
@@ -399,10 +410,8 @@ class ConfigFile:
 
 
 def _within_limit(content: bytes) -> bytes:
-    if len(content) > MAX_CONFIG_BYTES:
-        raise RejectedError(
-            f"a configuration of {len(content)} bytes exceeds the limit of {MAX_CONFIG_BYTES}"
-        )
+    if (size := len(content)) > MAX_CONFIG_BYTES:
+        raise RejectedError(f"a configuration of {size} bytes exceeds the limit of {MAX_CONFIG_BYTES}")
     return content
 
 
@@ -459,11 +468,10 @@ def hide_from_others(file: int, *, reader: int) -> bool:
 
 
 def _attributes(file: int) -> dict[str, bytes]:
-    try:
+    with suppress(OSError):  # the file system has no extended attributes, or they are being changed
         names = set(os.listxattr(file)) - _COMPUTED_ATTRIBUTES
         return {name: os.getxattr(file, name) for name in names}
-    except OSError:  # the file system has no extended attributes, or they are being changed
-        return {}
+    return {}
 
 
 def _set_acl(file: int, acl: bytes | None) -> None:
