@@ -6,7 +6,9 @@ import stat
 import pytest
 
 from gossip.agent.config.sources import load_config
+from gossip.agent.state import holds_file
 from gossip.agent.state.tags_file import read_tags_file, write_tags_file
+from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from gossip.errors import ConfigError
 from tests.integration.agent.harness import ipc, running
 from tests.integration.agent.real_serf_harness import serf, serf_agent
@@ -87,6 +89,20 @@ async def test_changed_tags_are_written_to_the_file(tmp_path):
     async with running("a", "127.1.77.1", tags_file=str(path)) as a, ipc(a) as client:
         assert await client.ask("tags", 2, {"Tags": {"b": "2"}, "DeleteTags": ["a"]}) == ""
         assert read_tags_file(path) == a.driver.node.tags == {"b": "2"}
+
+
+@pytest.mark.parametrize(("kind", "phase"), [(Kind.DRAIN, Phase.RUNNING), (Kind.DEPLOY, Phase.DRAINING)])
+async def test_with_a_tags_file_a_reboot_still_ends_a_drain(tmp_path, monkeypatch, kind, phase):
+    path, serving = tmp_path / "tags.json", {"svc.web": "80"}
+    drained = with_holds(serving, [Hold("abc123", kind, phase, 1, (Target("web"),))])
+    write_tags_file(path, serving)
+    settings = {"bind": "127.1.77.6:7946", "tags_file": str(path)}
+    async with running("a", "127.1.77.6", **settings) as a, ipc(a) as client:
+        assert await client.ask("tags", 2, {"Tags": drained, "DeleteTags": ["svc.web"]}) == ""
+        assert a.driver.node.tags == drained
+    monkeypatch.setattr(holds_file, "boot_id", lambda: "the next boot")
+    async with running("a", "127.1.77.6", **settings) as a:
+        assert a.driver.node.tags == serving
 
 
 async def test_tags_that_are_too_long_change_neither_the_file_nor_the_agent(tmp_path):

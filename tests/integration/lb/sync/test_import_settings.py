@@ -1,6 +1,8 @@
 """Which lines of a hand-written haproxy.cfg a take-over carries over, and which it loses."""
 
 import subprocess
+from contextlib import suppress
+from hashlib import md5
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,7 @@ from tests.support.paths import ROOT
 
 SOCKET = "/run/haproxy/admin.sock"
 PEERS = ROOT / ".peers"
+DPKG_STATUS = Path("/var/lib/dpkg/status")
 
 
 def adopted(text: str) -> ImportResult:
@@ -37,11 +40,18 @@ def words_of(content: bytes, keyword: str) -> set[tuple[str, ...]]:
 
 
 def debian_file() -> bytes:
-    """Return the haproxy.cfg of Debian's package."""
-    path = PEERS / "etc/haproxy/haproxy.cfg"
-    if not path.exists():
-        pytest.skip("DEBIAN'S HAPROXY IS NOT UNPACKED: run make peers")
-    return path.read_bytes()
+    """Return the haproxy.cfg of Debian's package, whether that package is unpacked or installed."""
+    unpacked, installed = PEERS / "etc/haproxy/haproxy.cfg", Path("/etc/haproxy/haproxy.cfg")
+    if unpacked.exists():
+        return unpacked.read_bytes()
+    with suppress(OSError):
+        content = installed.read_bytes()
+        is_unedited = f"{installed} {md5(content).hexdigest()}".encode() in DPKG_STATUS.read_bytes()
+        if is_unedited:
+            return content
+    pytest.skip(
+        "NO UNEDITED haproxy.cfg OF DEBIAN: run apt-get download haproxy && dpkg-deb -x haproxy_*.deb .peers"
+    )
 
 
 @pytest.mark.haproxy
