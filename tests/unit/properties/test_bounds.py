@@ -4,6 +4,7 @@ import contextlib
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.config import SerfConfig
@@ -18,7 +19,7 @@ from tests.unit.properties.strategies import PARTS, STATES
 from tests.unit.serf.harness import UNKNOWN_PEER, Rig
 
 TIGHT = SerfConfig(
-    swim=SwimConfig(max_members=4, max_relays=2, packet_budget=300),
+    swim=replace(SwimConfig.lan(), max_members=4, max_relays=2, packet_budget=300),
     buffered_times=4,
     buffered_messages=6,
     max_queue_depth=3,

@@ -1,15 +1,21 @@
-"""Checks that after the last fault, all members of a small cluster converge on the true state in time."""
+"""Checks a small cluster at each event, and that all members converge on the truth after the last fault."""
+
+from collections import Counter, defaultdict
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.serf.config import SerfConfig
+from gossip.serf.effects import MemberFailed, MemberSuspected, UserEventReceived
 from gossip.serf.members import MemberStatus
+from gossip.sim.observer import Observer
 from gossip.swim.config import SwimConfig
+from gossip.swim.effects import MessageRejected, NameConflict
+from tests.unit.properties.member_list import Subscriber
+from tests.unit.properties.models import PROFILES, given_choices
 from tests.unit.properties.strategies import fewer_examples
 from tests.unit.sim.harness import (
     PACKETS_BLOCKED,
-    Watcher,
     advance,
     agree,
     all_agree,
@@ -23,8 +29,6 @@ ALIVE, LEFT, FAILED = MemberStatus.ALIVE, MemberStatus.LEFT, MemberStatus.FAILED
 NAMES = ("n0", "n1", "n2", "n3", "n4")
 CONFIG = SerfConfig(swim=SwimConfig.local(), reconnect_interval=5.0)
 BOUND = 180.0
-LONG_ENOUGH = 40.0
-"""Seconds for every member to probe every other, and for the longest suspicion (18 s here) to expire."""
 
 NAME = st.sampled_from(NAMES)
 FAULTS = st.one_of(
@@ -39,15 +43,44 @@ FAULTS = st.one_of(
 )
 
 
-def cluster_from(seed, **options):
-    return cluster_of(len(NAMES), CONFIG, seed=seed, **options)
+class Invariants(Observer):
+    """What must hold during a run. Only the members in `troubled` may be suspected."""
+
+    def __init__(self, troubled=()):
+        self.troubled = troubled
+        self.subscribers = defaultdict(Subscriber)
+        self.delivered = Counter()
+
+    def stopped(self, host, now):
+        del self.subscribers[host.name]
+
+    def told(self, host, effects, now):
+        self.subscribers[host.name].follow(effects)
+        if (
+            host.node.status is ALIVE
+        ):  # in a leave, the driver gives the next input before it reports the events
+            self.subscribers[host.name].check(host.node)
+        for effect in effects:
+            assert not isinstance(effect, MessageRejected | NameConflict)
+            if isinstance(effect, MemberSuspected | MemberFailed):
+                assert effect.member.name in self.troubled, (
+                    f"{host.name} accuses a reachable member at {now:.1f} s"
+                )
+            if isinstance(effect, UserEventReceived):
+                self.delivered[host.name, effect.event.name] += 1
+
+
+def cluster_from(seed, invariants, config=CONFIG):
+    cluster = cluster_of(len(NAMES), config, seed=seed, agreed=False, watched_by=lambda _: [invariants])
+    until(cluster, lambda: all_agree(cluster, dict.fromkeys(NAMES, ALIVE)), within=BOUND, step=1.0)
+    return cluster
 
 
 class FaultScenario:
     """A simulated cluster, and the statuses and tags that its members should converge on."""
 
     def __init__(self, seed: int) -> None:
-        self.cluster = cluster_from(seed)
+        self.cluster = cluster_from(seed, Invariants(troubled=NAMES))
         self.truth = dict.fromkeys(NAMES, ALIVE)
         self.tags: dict[str, dict[str, str]] = {name: {} for name in NAMES}
 
@@ -118,7 +151,7 @@ def test_all_members_converge_after_the_last_fault(seed, faults):
 @fewer_examples
 @given(st.integers(), NAME)
 def test_crash_is_detected_by_all_within_the_maximum_suspicion_timeout(seed, victim):
-    cluster = cluster_from(seed)
+    cluster = cluster_from(seed, Invariants(troubled=[victim]))
     advance(cluster, 5.0)
     cluster.crash(cluster.hosts[victim])
     # The victim is probed within two rounds. An unconfirmed suspicion lasts 18 s in this profile.
@@ -126,30 +159,27 @@ def test_crash_is_detected_by_all_within_the_maximum_suspicion_timeout(seed, vic
     assert took >= 3.0
 
 
-@fewer_examples
-@given(st.integers(), st.booleans())
-def test_no_member_is_suspected_without_faults(seed, agreed):
-    watcher = Watcher()
-    cluster = cluster_from(seed, agreed=agreed, watched_by=lambda _: [watcher])
-    advance(cluster, 30.0)
-    assert all_agree(cluster, dict.fromkeys(NAMES, ALIVE))
-    kinds = {type(effect).__name__ for _, effect in watcher.told_effects}
-    assert not kinds & {"MemberSuspected", "MemberFailed", "MessageRejected", "NameConflict"}
-
-
-@fewer_examples
-@given(st.integers(), st.frozensets(NAME))
-def test_blocking_only_udp_does_not_mark_members_as_failed(seed, island):
-    cluster = cluster_from(seed)
-    block(cluster, island, set(NAMES) - island, both_ways=True, conditions=PACKETS_BLOCKED)
-    advance(cluster, LONG_ENOUGH)
+@given_choices(30, profile=PROFILES, broken=("one link", "UDP", "nothing"), seed=range(256))
+def test_member_that_is_reachable_by_any_path_is_never_suspected(profile, broken, seed):
+    cluster = cluster_from(seed, Invariants(), SerfConfig(swim=PROFILES[profile]))
+    if broken == "one link":
+        block(cluster, ["n0"], ["n1"], both_ways=True)
+    elif broken == "UDP":
+        block(cluster, NAMES[:2], NAMES[2:], both_ways=True, conditions=PACKETS_BLOCKED)
+    advance(cluster, 3 * len(NAMES) * PROFILES[profile].probe_interval)
     assert all_agree(cluster, dict.fromkeys(NAMES, ALIVE))
 
 
-@fewer_examples
-@given(st.integers(), NAME, NAME)
-def test_one_broken_link_does_not_mark_members_as_failed(seed, one, other):
-    cluster = cluster_from(seed)
-    block(cluster, [one], [other], both_ways=True)
-    advance(cluster, LONG_ENOUGH)
-    assert all_agree(cluster, dict.fromkeys(NAMES, ALIVE))
+@given_choices(10, profile=PROFILES, delay=(0.1, 1.0, 10.0), seed=range(256))
+def test_event_reaches_each_member_once_although_a_member_restarts(profile, delay, seed):
+    invariants = Invariants(troubled=["n1"])
+    cluster = cluster_from(seed, invariants, SerfConfig(swim=PROFILES[profile]))
+    cluster.command(
+        cluster.hosts["n0"],
+        lambda node, now: node.user_event("deploy", b"", coalesce=False, now=now),
+        "sends",
+    )
+    advance(cluster, delay)
+    cluster.restart(cluster.hosts["n1"], snapshot=True)
+    advance(cluster, PROFILES[profile].push_pull_interval)
+    assert invariants.delivered == {(name, "deploy"): 1 for name in NAMES}

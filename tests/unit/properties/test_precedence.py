@@ -1,97 +1,23 @@
-"""Checks SWIM's precedence rule: within an incarnation, the order is alive, suspect, dead, left."""
+"""Checks that incarnations and addresses only move forward, and only on a member's own word."""
 
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.errors import RemoteProtocolError
 from gossip.serf.node import SerfNode
 from gossip.swim.effects import SendPacket
 from gossip.wire.address import pack_address
-from gossip.wire.codec import decode, encode
-from gossip.wire.messages import Ack, Dead, MemberState, Ping, PushPull
-from tests.unit.properties.strategies import PARTS, STATES, fewer_examples
-from tests.unit.serf.harness import ME, UNKNOWN_PEER, Rig, alive, host
+from gossip.wire.codec import decode
+from gossip.wire.messages import Ack, Dead, MemberState, Ping
+from tests.unit.properties.strategies import fewer_examples
+from tests.unit.serf.harness import Rig, alive, host
 from tests.unit.sim.harness import LOCAL, advance, block, cluster_of
 
-RANK = {MemberState.ALIVE: 0, MemberState.SUSPECT: 1, MemberState.DEAD: 2, MemberState.LEFT: 3}
 View = dict[str, tuple[int, MemberState, object]]
 
 
 def view(node: SerfNode) -> View:
     rows = node.swim.table.by_name
     return {name: (row.incarnation, row.state, row.address) for name, row in rows.items()}
-
-
-def check_progress(before: View, after: View) -> None:
-    """Assert that a message moved members only forward, and changed no address.
-
-    An address cannot change immediately, because the node must first ping both the old and the new one.
-    """
-    assert before.keys() <= after.keys()
-    for name, (old, old_state, old_home) in before.items():
-        new, new_state, new_home = after[name]
-        assert new_home == old_home
-        assert new >= old
-        if new == old:
-            assert RANK[new_state] >= RANK[old_state]
-        assert (old_state, new_state) != (MemberState.LEFT, MemberState.DEAD), name
-
-
-@given(st.lists(PARTS | STATES, max_size=40))
-@example([encode(Dead(1, "n1", ME)), encode(Dead(1, "n1", "n1"))])  # the member's own word replaces a guess
-def test_messages_only_move_a_member_forward(heard):
-    rig = Rig(members=["n1", "n2", "n3"])
-    for claim in heard:
-        before = view(rig.node)
-        if isinstance(claim, PushPull):
-            # Merge one entry at a time, because a single push/pull may mark a member dead and then revive it.
-            for row in claim.nodes:
-                before = view(rig.node)
-                try:
-                    rig.merge(None, row)
-                except RemoteProtocolError:
-                    continue
-                check_progress(before, view(rig.node))
-        else:
-            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
-            check_progress(before, view(rig.node))
-
-
-@given(st.lists(PARTS | STATES, max_size=40))
-def test_node_always_considers_itself_alive(heard):
-    rig = Rig(members=["n1", "n2", "n3"])
-    incarnation = 1
-    for claim in heard:
-        if isinstance(claim, PushPull):
-            try:
-                rig.node.merge_remote_state(claim, initiated=False, now=rig.now)
-            except RemoteProtocolError:
-                continue
-        else:
-            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
-        row = rig.node.swim.table.by_name[ME]
-        assert row.state is MemberState.ALIVE
-        assert row.incarnation == row.alive.incarnation >= incarnation
-        incarnation = row.incarnation
-
-
-@given(st.lists(PARTS | STATES, max_size=40))
-def test_clocks_never_go_back(heard):
-    rig = Rig(members=["n1", "n2"])
-    before = [1, 1, 1]
-    for claim in heard:
-        if isinstance(claim, PushPull):
-            try:
-                rig.node.merge_remote_state(claim, initiated=True, now=rig.now)
-            except RemoteProtocolError:
-                continue
-        else:
-            rig.node.receive_packet([claim], UNKNOWN_PEER, rig.now)
-        stats = rig.node.stats()
-        after = [int(stats[f"{clock}_time"]) for clock in ("member", "event", "query")]
-        assert all(new >= old for old, new in zip(before, after, strict=True))
-        assert max(after) < 2**64
-        before = after
 
 
 ADDRESSES = [host(f"n{number}") for number in range(1, 6)]
@@ -128,7 +54,7 @@ def addresses_by_name(node: SerfNode) -> dict[str, bytes]:
 
 @given(st.sets(st.sampled_from(ADDRESSES)), st.lists(CLAIMS, max_size=12))
 def test_name_moves_only_from_an_unresponsive_address_to_a_responsive_one(unresponsive, steps):
-    rig = Rig(members=OWNERS)
+    rig = Rig(LOCAL, members=OWNERS)
     held = addresses_by_name(rig.node)
     for claim in steps:
         if not isinstance(claim, float):

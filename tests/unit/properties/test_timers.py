@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.errors import RemoteProtocolError
 from gossip.serf.config import SerfConfig
@@ -15,11 +16,12 @@ from gossip.wire.codec import decode, encode
 from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, Dead, Ping, Suspect, UserMessage
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import JoinIntent, LeaveIntent
+from tests.unit.properties.member_list import check_indexes
 from tests.unit.properties.strategies import STATES
 from tests.unit.serf.harness import ME, PORT, Rig, host
 
 SMALL = SerfConfig(
-    swim=SwimConfig(max_members=5, gossip_to_the_dead=5.0, push_pull_interval=5.0),
+    swim=replace(SwimConfig.lan(), max_members=5, gossip_to_the_dead=5.0, push_pull_interval=5.0),
     tombstone_timeout=20.0,
     reconnect_timeout=20.0,
 )
@@ -65,11 +67,15 @@ def advance_with_acks(rig: Rig, seconds: float, answering: Sequence[Address]) ->
 def test_no_timer_raises_when_members_move_fail_and_are_reaped(steps, leaves):
     rig = Rig(SMALL)
     for claims, state, answering, pause in steps:
+        clocks = rig.node.clocks
         rig.node.receive_packet([encode(claim) for claim in claims], Address("10.0.0.9", PORT), rig.now)
         if state is not None:
             with suppress(RemoteProtocolError):
                 rig.node.merge_remote_state(state, initiated=True, now=rig.now)
         advance_with_acks(rig, pause, [unpack_address(addr, PORT) for addr in answering])
+        check_indexes(rig.node)
+        assert not rig.node.swim.table.me.is_gone
+        assert all(old <= new < 2**64 for old, new in zip(clocks, rig.node.clocks, strict=True))
     if leaves:
         rig.node.finish_leave(rig.now)
     advance_with_acks(rig, 100.0, [])

@@ -33,3 +33,12 @@ def zeros(length, prefix=b""):
                 codes.append(256 + run if run > 1 else 0)
             length -= run
     return pack_codes([*codes, END])
+
+
+def without_repeated_pairs(length):
+    """Return bytes in which no adjacent pair occurs twice, so that each byte becomes its own code."""
+    value, values = 0, []
+    for place in range(length):
+        values.append(value)
+        value = (value + 1 + 2 * (place // 256)) % 256  # an odd step visits all values before it repeats
+    return bytes(values)

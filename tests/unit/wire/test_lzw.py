@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.lzw import CLEAR, END, MAX_EARLY_CLEARS, compress, decompress
-from tests.unit.wire.lzw_writer import pack_codes, zeros
+from tests.unit.wire.lzw_writer import pack_codes, without_repeated_pairs, zeros
 from tests.unit.wire.recorded import load, parametrized
 
 CASES = [(bytes.fromhex(each["decoded"]["plain_hex"]), bytes.fromhex(each["hex"])) for each in load("lzw")]
@@ -27,15 +27,6 @@ def test_compress_and_decompress_match_go_byte_for_byte(entry):
 @given(st.binary(max_size=3000) | st.text(alphabet="ab", max_size=5000).map(str.encode))
 def test_compression_round_trips(data):
     assert decompress(compress(data), len(data)) == data
-
-
-def without_repeated_pairs(length):
-    """Return bytes in which no adjacent pair occurs twice, so that each byte becomes its own code."""
-    value, values = 0, []
-    for place in range(length):
-        values.append(value)
-        value = (value + 1 + 2 * (place // 256)) % 256  # an odd step visits all values before it repeats
-    return bytes(values)
 
 
 @pytest.mark.parametrize("codes_to_the_edge", [255, 767, 1791, 3838, 2 * 3838])

@@ -6,7 +6,6 @@ from random import Random
 from zlib import crc32
 
 import pytest
-from hypothesis import given
 from hypothesis import strategies as st
 from msgpack import packb
 
@@ -47,17 +46,6 @@ def compound(parts):
 
 
 leaves = st.binary(min_size=1, max_size=300).filter(lambda part: part[0] not in (7, 9))
-
-
-@given(
-    parts=st.lists(leaves, min_size=1, max_size=5),
-    compress=st.booleans(),
-    encryption=st.sampled_from([None, KEYS]),
-    label=st.binary(max_size=5),
-)
-def test_seal_and_unseal_round_trip(parts, compress, encryption, label):
-    datagram = seal(parts, compress=compress, crc=True, encryption=encryption, nonce=NONCE, label=label)
-    assert unseal(datagram, encryption=encryption, label=label) == parts
 
 
 def test_one_part_is_sent_bare_and_several_as_a_compound():

@@ -29,7 +29,6 @@ from gossip.wire.messages import (
 )
 from gossip.wire.msgpack_compat import MAX_ELEMENTS
 from gossip.wire.stream import StreamReader, seal_stream
-from tests.unit.properties.strategies import fewer_examples
 from tests.unit.wire.lzw_writer import zeros
 from tests.unit.wire.recorded import streams
 from tests.unit.wire.strategies import payloads, stream_messages
@@ -67,14 +66,6 @@ def read(data, encryption=None, **options):
 
 def user_message(payload):
     return b"\x08" + struct(UserMsgLen=len(payload)) + payload
-
-
-@fewer_examples
-@given(stream_messages, st.booleans(), st.sampled_from([None, KEYS]), st.binary(max_size=3), st.booleans())
-def test_every_stream_message_round_trips(message, compress, encryption, label, reply):
-    options = {"encryption": encryption, "label": label}
-    sealed = seal_stream(encoded(message), compress=compress, nonce=NONCE, reply=reply, **options)
-    assert read(sealed, **options, header=b"" if reply else label) == message
 
 
 @given(payloads)

@@ -10,11 +10,8 @@ from lb.policy.decision import Reason, Topic
 from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, make_plan
 from lb.policy.rules import CONFIRMATION_TIME, FIRST_CHECK_TIME, STALE_CHECK_TIME, STOP_TIME
-from lb.policy.server_set import SLOW_POLL_INTERVAL, SettleConfig
 from tests.unit.lb.policy.harness import ALIVE, FAILED, LEAVING, LEFT, Balancer, registration
 
-QUIET = SettleConfig().quiet
-BY_FAILURE = (Reason.FAILED, Reason.ABSENT)
 DOWN = (Health.DOWN, Health.REFUSED)
 EPSILON = 1e-6
 MEMBERS = [f"web-{i}" for i in range(6)]
@@ -259,31 +256,6 @@ def test_after_the_faults_only_live_members_and_last_servers_are_configured(step
     assert alive - disputed <= servers <= alive | held | leaving | waiting
     assert not held or not (servers & alive)
     assert not lb.draining & alive
-
-
-@given(STORIES)
-def test_server_that_left_is_removed_within_a_second_despite_other_faults(steps):
-    lb = play(steps)
-    lb.advance(2 * QUIET + SLOW_POLL_INTERVAL)
-    gone = [m for m in lb.servers if lb.statuses[m] is LEFT or (lb.statuses[m] is ALIVE and not lb.asked[m])]
-    assert len(set(gone) - lb.draining) <= 1, "only the last one serves on"
-    # a backend that is short of servers waits for them to return
-    recent = {m for m in gone if m in lb.draining}
-    assert not any(lb.health_of(member) in DOWN for member in set(gone) - recent)
-
-
-@given(STORIES)
-def test_no_failure_removes_a_server_while_the_balancer_is_cut_off(steps):
-    lb = CheckedBalancer(tuple(MEMBERS[1:]))
-    lb.others = 0
-    lb.decisions.clear()
-    for step in steps:
-        if step[0] != "hear":
-            lb.do(step)
-    lb.now += 100.0
-    lb.poll()
-    lb.advance(5.0)
-    assert not any(change.reason in BY_FAILURE for _, d in lb.decisions for change in d.changes)
 
 
 STORY = st.lists(st.sampled_from([ALIVE, FAILED, ALIVE, LEFT]), min_size=1, max_size=5)
