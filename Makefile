@@ -29,7 +29,7 @@ quick: $(VENV)/ready  ## lint, types and the unit tests; needs only Python
 
 # Naming the files saves the import of all other tests.
 properties: $(VENV)/ready  ## the property-based tests of the protocol and the load balancer; needs only Python
-	$(PYTEST) -n 2 --level unit,simulation -m hypothesis --timeout 3600 $$(grep -rl --include='test_*.py' hypothesis tests/unit)
+	$(PYTEST) -n 2 --level unit,simulation -m hypothesis --timeout 3600 $$(grep -rlE --include='test_*.py' 'hypothesis|properties.models' tests/unit)
 
 test: $(VENV)/ready peers  ## also the properties, and real HAProxy and Serf; needs only the distribution's packages
 	@$(TOGETHER) check run-short-tests run-tests
