@@ -50,11 +50,22 @@ class Outdated(StrEnum):
 
 def use_server_rule(backend: str, cookie: str = "") -> str:
     """Return the rule of `backend`. `cookie` is the expression for a request's persistence cookie, if any."""
-    rule = f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})] if {{ var({SLOTS_VARIABLE}) -m found }}"
-    outdated = f"str({backend}),map({MAP})"
+    return f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})] if {_is_rerouted(backend, cookie)}"
+
+
+def new_cookie_rule(backend: str, cookie: str, name: str) -> str:
+    """Return the rule that gives a rerouted client the sticky cookie `name` of its new server.
+
+    After ``use-server``, HAProxy inserts a cookie only to replace an old date. So this rule adds such a date.
+    """
+    return f"http-request add-header Cookie {name}=-|AAAAB if {_is_rerouted(backend, cookie)}"
+
+
+def _is_rerouted(backend: str, cookie: str) -> str:
+    is_old, outdated = f"{{ var({SLOTS_VARIABLE}) -m found }}", f"str({backend}),map({MAP})"
     if not cookie:
-        return f"{rule} {{ {outdated} -m str {Outdated.BALANCING} }}"
-    return f"{rule} {{ {outdated} -m found }} !{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m found }}"
+        return f"{is_old} {{ {outdated} -m str {Outdated.BALANCING} }}"
+    return f"{is_old} {{ {outdated} -m found }} !{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m found }}"
 
 
 def is_use_server_rule(words: Sequence[str]) -> bool:

@@ -103,9 +103,10 @@ class TemplateVariables(Struct, frozen=True):
         elif settings.page_cookie and is_drafted:  # in the draft, these rules would count as the operator's
             rules += page_rules(own_cookie)
             last_rules.append(PAGE_SERVER_RULE)
+        resilience = additions.resilience.get(backend.name, Resilience())
+        rules += resilience.cookie_rules
         # A request that has waited skips the later rules, which it has passed already.
         rules += (*waiting.lines, *auth_rules(backend.name, settings.basic_auth, settings.basic_auth_paths))
-        resilience = additions.resilience.get(backend.name, Resilience())
         cookie_sample = PAGE_SERVER if PAGE_SERVER_RULE in last_rules else resilience.cookie
         return {
             **{key: getattr(settings, key) for key in (*settings.__struct_fields__, "timeouts", "is_tcp")},

@@ -21,8 +21,11 @@ class Browsers:
         history.append(exchange)
         await browser(load, exchange)
 
-    def count_moved(self, healthy_servers):
-        """Count the browsers that one of `healthy_servers` has served, and another server after it."""
+    def count_moved(self, healthy_servers, *, renews_cookie):
+        """Count the browsers that one of `healthy_servers` has served, and another server after it.
+
+        Without `renews_cookie`, only the first response ties a browser to a server.
+        """
 
         def has_moved(earlier, later):
             if earlier.server not in healthy_servers:
@@ -30,7 +33,10 @@ class Browsers:
             has_cookie = earlier.ended < later.sent
             return has_cookie and later.server != earlier.server
 
-        return sum(any(has_moved(*pair) for pair in pairwise(each)) for each in self._histories.values())
+        histories = self._histories.values()
+        if not renews_cookie:
+            histories = [each for each in histories if each[0].server in healthy_servers]
+        return sum(any(has_moved(*pair) for pair in pairwise(each)) for each in histories)
 
 
 class Browser(Http):

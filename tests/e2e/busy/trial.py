@@ -92,11 +92,12 @@ class Trial:
                 self._load.wait_for(size.browsers * 3 // 2)  # also requests on new connections
             if not self.cell.may_reload:
                 eventually(lambda: self._count_workers() == 1, what="the end of an old worker")
+            moved = browsers.count_moved(self._healthy, renews_cookie=self.cell.cookie is Cookie.STICKY)
             return Result(
                 requests=len(self._load.exchanges),
                 failed=self._load.problems,
                 highest_share=self._highest_share(),
-                moved=0 if self.cell.cookie is Cookie.NONE else browsers.count_moved(self._healthy),
+                moved=0 if self.cell.cookie is Cookie.NONE else moved,
                 misrouted=self._misrouted,
                 closed_streams=streams.count_closed(),
             )

@@ -49,6 +49,7 @@ class Client:
     def _get(self, keep_alive: bool, headers: Mapping[str, str]) -> str | None:
         self._connection.request("GET", "/", headers=headers)
         response = self._connection.getresponse()
+        self.set_cookie = response.getheader("set-cookie")
         body = response.read().decode()
         if not keep_alive:
             self._connection.close()

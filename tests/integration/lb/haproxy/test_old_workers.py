@@ -73,7 +73,7 @@ class OldWorker:
     """A worker that a reload has replaced, with clients that can each send one more request to it."""
 
     def __init__(self, site, clients):
-        self._site, self._clients = site, clients
+        self._site, self.clients = site, clients
 
     async def follow(self, command):
         """Send `command` to the current worker, and reroute the old worker."""
@@ -81,7 +81,7 @@ class OldWorker:
         await eventually_async(self._site.haproxy.reroute_old_workers)
 
     async def servers(self, requests=30, **headers):
-        return {await self._clients.pop().get(**headers) for _ in range(requests)}
+        return {await self.clients.pop().get(**headers) for _ in range(requests)}
 
 
 @asynccontextmanager
@@ -146,6 +146,20 @@ class TestClients:
                 assert await worker.servers(cookie=f"ID=value-a{suffix}") == {"b", "c"}
                 assert await worker.servers(15, cookie=f"ID=value-b{suffix}") == {"b"}
 
+    @pytest.mark.parametrize("kind", ["generated", "waiting", "forwarded", "user-managed"])
+    async def test_get_the_cookie_of_their_new_server(self, site, kind):
+        use_settings(site, sticky_cookie="ID", wait_for_server="off" if kind == "generated" else "1m")
+        if kind == "user-managed":
+            own_file = configuration(site, {}, {}, ["cookie ID insert secure"]).replace(RULE, b"")
+            site.renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
+        async with web_servers("a", "b") as ports:
+            known = {"a": ports["a"]} if kind == "forwarded" else ports
+            async with old_worker(site, site.content(known), site.content(ports)) as worker:
+                await worker.follow("set server web/a state maint")
+                old_client, new_client = worker.clients.pop(), Client(site)
+                assert await old_client.get(cookie="ID=a") == await new_client.get() == "b"
+                assert old_client.set_cookie == new_client.set_cookie is not None
+
     async def test_lose_the_cookie_of_a_server_whose_drain_began_before_the_reload(self, site):
         lines = {"a": "cookie a weight 0", "b": "cookie b"}
         async with web_servers(*lines) as ports:
@@ -185,7 +199,6 @@ class TestClients:
     @pytest.mark.parametrize("cookie", ["page_cookie", "sticky_cookie"])
     async def test_reach_a_newer_server_if_no_other_remains_and_requests_wait(self, site, cookie):
         use_settings(site, wait_for_server="1m", **{cookie: "ID"})
-        shutil.copy(SCRIPT, site.directory / COPY_NAME)
         async with web_servers("a", "b") as ports:
             old, new = (site.content({name: ports[name]}) for name in "ab")
             async with old_worker(site, old, new) as worker:
@@ -194,5 +207,6 @@ class TestClients:
 
 
 def use_settings(site, **settings):
+    shutil.copy(SCRIPT, site.directory / COPY_NAME)
     config = replace(site.render_config, directory=str(site.directory), timeout_http_keep_alive="5m")
     site.renderer = Renderer(replace(config, backend={"web": BackendSettings(**settings)}))
