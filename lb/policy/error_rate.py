@@ -4,12 +4,14 @@ The load balancer's counters start again at each reload, and whenever a server i
 adds up their increases, so its counts never go back. The status, the metrics, the log and the deploys all
 read these counts.
 
-A server is judged by its own counters, so it is never blamed for another server's errors. An attempt has
-failed if it got a 5xx, if the response was truncated, or if it ended without a response header. No counter
-shows the last case exactly. The attempts without a header are known, but some of them may still be in flight,
-and the requests in flight include downloads and WebSockets. The server's error counters, which are right
-within a factor of two, narrow the result down. An integration test compares the counts with a real
-HAProxy for each outcome.
+An attempt has failed if it got a 5xx, if a 2xx response was truncated, or if it ended without a final header.
+No counter shows the last two cases exactly, so `_ends` counts only the failures that it has evidence for:
+
+- An attempt without a final header may still be in flight, or may be a WebSocket. Only the backend's counters
+  tell a WebSocket's 101 from an interim 100 or 103, and only at its end.
+- A server abort need not truncate a response. A server also resets a WebSocket, or an upload that it rejects.
+
+`tests/support/exchanges` records the counters of a real HAProxy for each kind of exchange.
 
 A backend's counts include the 502, 503 and 504 that the load balancer generated, and the requests whose
 connection it closed without a response. A request that succeeded on a retry is a success for the backend.
@@ -61,8 +63,10 @@ def is_failing(responses: Responses, share: float = MIN_ERROR_SHARE) -> bool:
 class _Open(Struct, frozen=True, gc=False):
     """Upper bounds on a server's requests in flight."""
 
-    waiting: int = 0  # for their response header
-    tunnels: int = 0  # WebSockets, which may end with an abort
+    waiting: int = 0  # for any response header
+    informed: int = 0  # with only a 1xx header: WebSockets, or requests that wait for their final header
+    declined: int = 0  # with a final status other than 2xx
+    credited: int = 0  # the `informed` requests that already count as responses
 
 
 _NOTHING_OPEN = _Open()
@@ -83,6 +87,7 @@ class ErrorRates:
         self._view: WorkerView | None = None
         self._open: dict[ServerName, _Open] = {}
         self._counted: dict[str, BackendView] = {}  # the highest values of each backend's counters
+        self._with_tunnels: set[str] = set()  # the backends in which a WebSocket has ended
         self._totals: dict[Subject, Responses] = {}
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
         self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
@@ -142,7 +147,7 @@ class ErrorRates:
         An abandoned request may still count as waiting. It then hides one stream, but never a WebSocket.
         """
         still_open = self._open.get(name, _NOTHING_OPEN)
-        return still_open.tunnels > 0 or server.requests - server.queued > still_open.waiting
+        return still_open.informed > 0 or server.requests - server.queued > still_open.waiting
 
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
@@ -165,6 +170,9 @@ class ErrorRates:
         counted = {name: self._counted.get(name, each) for name, each in before.backends.items()}
         backends = {name: _backend_increase(counted.get(name), each) for name, each in after.backends.items()}
         self._counted = {name: _highest(counted.get(name), each) for name, each in after.backends.items()}
+        self._with_tunnels = {
+            n for n, each in after.backends.items() if each.tunnels or n in self._with_tunnels
+        }
         ends: dict[str, list[_Ends]] = defaultdict(list)
         for name, server in after.servers.items():
             previous = before.servers.get(name, _NEW_SERVER)
@@ -174,12 +182,13 @@ class ErrorRates:
                 previous.responses or 0
             ):
                 previous, self._open[name] = _NEW_SERVER, _NOTHING_OPEN  # the counters have started again
-            if server.attempts.retried > previous.attempts.retried:
+            now, then = server.attempts, previous.attempts
+            if now.retried > then.retried or now.redispatched > then.redispatched:
                 self._retried_at[name] = after.taken_at
             if server.responses is None:
                 continue
-            closed = backends.get(name.backend, BackendView()).unanswered
-            ended = _ends(previous, server, self._open.get(name, _NOTHING_OPEN), closed)
+            was_open, shared = self._open.get(name, _NOTHING_OPEN), backends.get(name.backend, BackendView())
+            ended = _ends(previous, server, was_open, shared, has_tunnels=name.backend in self._with_tunnels)
             self._open[name] = ended.still_open
             ends[name.backend].append(ended)
             yield name, ended.responses
@@ -215,44 +224,64 @@ def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:
     return server.responses, server.requests, server.attempts
 
 
-def _ends(before: ServerView, after: ServerView, was_open: _Open, closed: int) -> _Ends:
-    """Return how a server's attempts have ended. `closed` is the increase of `BackendView.unanswered`."""
-    headers = (after.responses or 0) - (before.responses or 0)
-    errors = max(0, after.errors - before.errors)
-    counters, earlier = astuple(after.attempts), astuple(before.attempts)
-    if counters[1:] == earlier[1:] and not closed and not was_open.tunnels:
-        # The usual case, for speed: only `started` has changed, so each attempt has a header or still waits.
+def _ends(
+    before: ServerView, after: ServerView, was_open: _Open, backend: BackendView, *, has_tunnels: bool
+) -> _Ends:
+    """Return how a server's attempts have ended. `backend` has the increases of its backend's counters.
+
+    If the backend `has_tunnels`, a 1xx header counts as a good response until its attempt fails.
+    """
+    headers = _increase(before.responses or 0, after.responses or 0)
+    errors = _increase(before.errors, after.errors)
+    earlier, counters = astuple(before.attempts), astuple(after.attempts)
+    is_unusual = errors or backend.unanswered or was_open.informed or was_open.declined
+    if counters[1:] == earlier[1:] and not is_unusual:
+        # The usual case, for speed: only `started` has changed, so each attempt has a 2xx or still waits.
         waiting = max(0, was_open.waiting + after.attempts.started - before.attempts.started - headers)
-        return _Ends(Responses(headers, errors), 0, 0, _Open(min(waiting, after.requests)))
+        return _Ends(Responses(headers), 0, 0, _Open(min(waiting, after.requests)))
 
-    new = AttemptCounters(*(max(0, now - then) for now, then in zip(counters, earlier, strict=True)))
-    without_header = max(0, was_open.waiting + new.started - headers - new.retried)
-    at_least = (new.faults - new.server_aborts - new.retried + 1) // 2
-    at_most = new.faults + new.client_aborts + closed
-    ended = min(max(0, without_header - after.requests, at_least), at_most, without_header)
-    abandoned = min(ended, new.client_aborts)
-    lost = ended - abandoned
+    new = AttemptCounters(*map(_increase, earlier, counters))
+    finals = headers - new.informational
+    attempts = was_open.waiting + was_open.informed + new.started - new.retries - new.internal_errors
+    without_final = max(0, attempts - finals)
+    informed = min(was_open.informed + new.informational, without_final)
+    ended_tunnels = min(informed, backend.tunnels)
 
-    # An abort before the header closes the client's connection, and is already among the lost attempts.
-    late_aborts = max(0, new.server_aborts - min(lost, closed))
-    tunnels = was_open.tunnels + new.informational
-    truncated = max(0, late_aborts - tunnels)
-    still_open = _Open(
-        waiting=min(without_header - ended, after.requests),
-        tunnels=min(max(0, tunnels - late_aborts), after.requests),
+    # An attempt that fails before its final header leaves a client abort, a fault or a closed connection.
+    faults = max(0, new.faults - new.server_aborts)
+    at_least = max(0, without_final - ended_tunnels - after.requests, (faults - new.retries + 1) // 2)
+    failed = min(at_least, without_final)
+    cancelled = min(failed, new.client_aborts)
+    abandoned = max(0, cancelled - informed) if has_tunnels else cancelled  # clients also leave WebSockets
+    lost = min(failed - cancelled, faults + backend.unanswered)
+    without_final -= cancelled + lost
+    informed = min(informed, without_final)
+    total = finals + lost + (informed if has_tunnels else 0) - was_open.credited
+
+    # A server abort is a truncation only if nothing else explains it.
+    explained = min(lost, backend.unanswered) + new.internal_errors + ended_tunnels
+    aborts = max(0, new.server_aborts - explained)
+    declined = was_open.declined + new.declined + errors
+    truncated = max(0, aborts - declined)
+
+    in_flight = min(without_final, after.requests)
+    informed -= min(informed, ended_tunnels, without_final - in_flight)
+    waiting, informed = max(0, in_flight - informed), min(informed, in_flight)
+    declined = min(max(0, declined - aborts), after.requests - waiting)
+    responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned)
+    return _Ends(
+        responses, lost, truncated, _Open(waiting, informed, declined, informed if has_tunnels else 0)
     )
-    responses = Responses(headers + lost, errors + lost + truncated, new.retried, abandoned)
-    return _Ends(responses, lost, truncated, still_open)
+
+
+def _increase(before: int, after: int) -> int:
+    return after - before if after > before else 0
 
 
 def _backend_increase(before: BackendView | None, after: BackendView) -> BackendView:
     if before is None or after.started < before.started:
         before = BackendView()  # the counters have started again
-    return BackendView(
-        max(0, after.responses - before.responses),
-        max(0, after.errors - before.errors),
-        max(0, after.unanswered - before.unanswered),
-    )
+    return BackendView(*map(_increase, astuple(before), astuple(after)))
 
 
 def _highest(before: BackendView | None, after: BackendView) -> BackendView:
@@ -270,6 +299,7 @@ def _of_backend(increase: BackendView, servers: list[_Ends]) -> Responses:
     closed = min(increase.unanswered, sum(each.lost for each in servers))
     truncated = sum(each.truncated for each in servers)
     abandoned = sum(each.responses.abandoned for each in servers)
-    # The load balancer counts an abandoned request as a response.
-    sent = max(increase.responses - abandoned, increase.errors)
+    # The load balancer counts an abandoned request as unanswered or as a response, depending on its version.
+    unsent = max(0, abandoned - (increase.unanswered - closed))
+    sent = max(increase.responses - unsent, increase.errors)
     return Responses(sent + closed, increase.errors + closed + truncated, abandoned=abandoned)

@@ -118,11 +118,19 @@ class AttemptCounters(Struct, frozen=True, gc=False):
     """How a server's attempts to serve a request have begun and ended. Each retry is a new attempt."""
 
     started: int = 0
-    retried: int = 0  # failed, and followed by another attempt
-    informational: int = 0  # 1xx responses, such as the start of a WebSocket
+    redispatched: int = 0  # failed, and followed by an attempt at another server
+    informational: int = 0  # 1xx responses: the start of a WebSocket, or interim responses
     faults: int = 0  # a connection or response error adds 0, 1 or 2, also if it is retried or an abort
     server_aborts: int = 0  # before or after the response header
     client_aborts: int = 0  # before or after the response header; each adds 1 or 2
+    retried: int = 0  # a retry at the same server adds 1 or 2, and a redispatch adds 0 or 1
+    declined: int = 0  # 3xx and 4xx responses
+    internal_errors: int = 0  # of the load balancer; each may also count as a fault and a server abort
+
+    @property
+    def retries(self) -> int:
+        """The fewest retries that explain the counters."""
+        return max(self.redispatched, (self.retried + self.redispatched + 1) // 2)
 
 
 class ServerView(Struct, frozen=True, gc=False):
@@ -226,6 +234,7 @@ class BackendView(Struct, frozen=True, gc=False):
     errors: int = 0  # the 5xx among `responses`, including the load balancer's own 502, 503 and 504
     unanswered: int = 0  # requests after which the client's connection was closed without a response
     started: int = 0  # decreases only if the counters start again
+    tunnels: int = 0  # the WebSockets that have ended
 
 
 Servers = Mapping[ServerName, ServerView]

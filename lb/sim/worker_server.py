@@ -154,7 +154,7 @@ class WorkerServer:
         outcomes = self.outcomes
         return AttemptCounters(
             started=outcomes.total() + self.in_flight,
-            retried=self.retried,
+            redispatched=self.retried,
             faults=sum(count for outcome, count in outcomes.items() if outcome in _FAULTS),
             server_aborts=outcomes[Outcome.TRUNCATED],
             client_aborts=outcomes[Outcome.ABANDONED],

@@ -143,9 +143,6 @@ OUTCOMES = {
     "abandoned": ([BEGIN, END | {"client_aborts": 2, "sent": 1}], ABANDONED, ABANDONED),
     "cancelled download": ([BEGIN, HEADER, END | {"client_aborts": 1}], SUCCESS, SUCCESS),
     "truncated": ([BEGIN, HEADER, END | {"faults": 1, "server_aborts": 1}], FAILURE, FAILURE),
-    "WebSocket": ([BEGIN, UPGRADE, END], SUCCESS, SUCCESS),
-    "reset WebSocket": ([BEGIN, UPGRADE, END | {"server_aborts": 1}], SUCCESS, SUCCESS),
-    "early hints": ([BEGIN, UPGRADE, HEADER, END], Responses(2), Responses(2)),
 }
 
 
@@ -184,14 +181,6 @@ def test_open_requests_are_forgotten_with_their_counters(restart):
     before = worker.rates.total(A)
     worker.poll(*OUTCOMES["truncated"][0], BEGIN, HEADER)
     assert (worker.rates.total(A) - before, worker.rates.waiting(A)) == (Responses(2, 1), 0)
-
-
-def test_abort_after_the_last_websocket_has_been_reset_is_a_truncated_response():
-    worker = Worker()
-    worker.poll(BEGIN, UPGRADE, BEGIN, HEADER)
-    for errors in (0, 1):
-        worker.poll(END | {"server_aborts": 1})
-        assert worker.rates.total(A) == Responses(2, errors)
 
 
 def test_request_that_ends_without_a_trace_no_longer_waits():

@@ -114,7 +114,9 @@ def test_a_soak_does_not_compare_a_release_with_itself():
     assert "against 0 of 100" in soak.rejection()
 
 
-@pytest.mark.parametrize("attempts", [AttemptCounters(20, retried=20), AttemptCounters(20, client_aborts=20)])
+@pytest.mark.parametrize(
+    "attempts", [AttemptCounters(20, redispatched=20), AttemptCounters(20, client_aborts=20)]
+)
 def test_a_soak_counts_attempts_that_were_retried_or_abandoned(attempts):
     balancer = Balancer(2)
     install_v2(balancer, "a")

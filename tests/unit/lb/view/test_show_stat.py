@@ -107,6 +107,12 @@ def test_each_column_reaches_its_field():
         cookie="a",
         has_upgrades=True,
         attempts=AttemptCounters(
-            started=90, retried=8, informational=5, faults=19, server_aborts=11, client_aborts=12
+            started=90,
+            retried=7,
+            redispatched=8,
+            informational=5,
+            faults=19,
+            server_aborts=11,
+            client_aborts=12,
         ),
     )
