@@ -6,6 +6,7 @@ import signal
 
 import pytest
 
+from gossip.cli.commands.ready import admit
 from tests.integration.update.fake_docker import UPDATE, FakeDocker, Release
 
 pytestmark = pytest.mark.needs("bash")
@@ -312,3 +313,53 @@ def test_skipped_migrations_and_hooks_are_named(docker):
         "update does not run pre_start hook 1 (chown /data)",
         "update does not run pre_start hook 2 (seed)",
     ]
+
+
+@pytest.mark.parametrize(
+    "flags", ["--help", "-h", "-help", "--help=true", "--check / -h", "--soak --help 1s"]
+)
+def test_help_in_any_position_changes_nothing(docker, flags):
+    docker.up("running")
+    assert succeed(docker, f"{flags} >&2").startswith("usage: update")
+    assert docker.events == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "reason"),
+    [
+        ("--chek /", "unknown flag --chek"),
+        ("--check / -sok=1s", "unknown flag -sok"),
+        ("--version", "unknown flag --version"),
+        ("api", "unexpected argument api"),
+        ("--check", "--check needs a value"),
+        ("--role-tag --check=/", "--role-tag needs a value"),
+        ("--check health", "write a path"),
+        ("--check '/a b'", "write a path"),
+        ("--check --soak 1s", "write a path"),
+        ("--soak=10sec", "write a duration"),
+        ("--wait ''", "write a duration"),
+    ],
+)
+def test_bad_flag_is_refused_before_the_first_change(docker, flags, reason):
+    docker.up("running", "paused")
+    code, output = docker.update(flags)
+    assert (code, len(output.splitlines()), docker.events) == (2, 1, [])
+    assert reason in output
+
+
+def test_every_flag_of_admit_is_passed_on(docker):
+    values = {"DURATION": "1m0.5s", "PATH": "http://shop/a?b=c"}
+    words = (
+        each.opts[0] + ("" if each.is_flag else f" {values.get(each.metavar, 'x')}") for each in admit.params
+    )
+    flags = " ".join([*words, "-soak=10", "-check", "/", "--remember=false"])
+    docker.up("running")
+    succeed(docker, flags)
+    assert docker.checks[0].endswith(flags)
+
+
+def test_empty_check_does_not_replace_the_health_check_of_docker(docker):
+    docker.up("running")
+    docker.release = Release("bad", health=lambda _: "unhealthy")
+    assert docker.update("--check ''")[0] == 1
+    assert_serving(docker, "old")
