@@ -52,6 +52,11 @@ class ProbeResult(NamedTuple):
 
     problem: str = ""  # why it is not ready
     warning: str = ""  # why its readiness is doubtful
+    has_timed_out: bool = False
+
+    def advice(self, flag: str) -> str:
+        """Return the end of an error message. `flag` sets the command's timeout."""
+        return f": if it needs longer, raise {flag}" if self.has_timed_out else ""
 
 
 class DeployHost(Protocol):
@@ -101,8 +106,10 @@ class DeployHost(Protocol):
         """
         ...
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
-        """Request the path or URL `check` from `endpoint` with `headers`. If `check` is "", only connect."""
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
+    ) -> ProbeResult:
+        """Request the path or URL `check` and allow it `wait` seconds. If `check` is "", only connect."""
         ...
 
     def listener(self, endpoint: Endpoint) -> object:

@@ -26,6 +26,6 @@ async def _may_have_requests(steps: Steps, me: MemberView) -> bool:
         for endpoint in found:
             if steps.host.listener(endpoint):  # with a full accept queue, the probe would time out
                 return True
-            if not (await steps.host.probe(endpoint, "", {})).problem:
+            if not (await steps.host.probe(endpoint, "", {}, 0.0)).problem:
                 return True
     return False

@@ -93,31 +93,32 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     return Confirmation(message, me.host, probes)
 
 
-async def still_ready(host: DeployHost, earlier: Confirmation) -> None:
-    """Probe the services of an `earlier` success. No load balancer is involved.
+async def still_ready(host: DeployHost, earlier: Confirmation, wait: float = 0.0) -> None:
+    """Probe the services of an `earlier` success, which get `wait` seconds. No load balancer is involved.
 
     Raises:
         RolloutError: a service does not accept connections, or fails its ``--check``.
     """
-    problem = await _probe_again(host, earlier, earlier.host)
+    deadline = host.now() + wait
+    problem = await _probe_again(host, earlier, earlier.host, deadline)
     if problem:
         # The container may have been moved to another network. Only now is the agent needed, which may hang.
         with suppress(AgentLostError):
             own_address = (await host.view()).me.host
             if own_address != earlier.host:
-                problem = await _probe_again(host, earlier, own_address)
+                problem = await _probe_again(host, earlier, own_address, deadline)
     if problem:
         raise RolloutError(Result.UNHEALTHY, problem)
 
 
-async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str) -> str:
+async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str, deadline: float) -> str:
     """Return why a service of the member at `own_address` fails its local check, or ""."""
     for probe in earlier.probes:
         endpoint = (own_address if probe.address == earlier.host else probe.address, probe.port)
         for path in probe.paths:
-            result = await host.probe(endpoint, path, probe.headers)
+            result = await host.probe(endpoint, path, probe.headers, deadline - host.now())
             if result.problem:
-                return result.problem
+                return result.problem + result.advice("--wait")
     return ""
 
 
@@ -181,7 +182,7 @@ async def _wait_for_services(steps: Steps, deadline: float) -> None:
     await steps.learn_check_headers()
     unready = list(steps.targets)
     while unready:
-        passed = await steps.wait_for_ready(unready, deadline)
+        passed = await steps.wait_for_ready(unready, deadline, "--wait")
         unready = [target for target in unready if target not in passed]
 
 

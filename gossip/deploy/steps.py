@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
-from gossip.deploy.host import ClusterView, DeployHost
+from gossip.deploy.host import ClusterView, DeployHost, MemberView, ProbeResult
 from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
@@ -295,38 +295,42 @@ class Steps:
         if absent:
             self.warn(f"going on without load balancer {names}: its HAProxy may still send requests here")
 
-    async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, str]:
-        """Wait until at least one of `targets` is ready, and return why each of the others is not."""
+    async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, ProbeResult]:
+        """Probe each of `targets` once, and return the results of those that are not ready."""
+        me = (await self.own.view(max(ABSENT_AFTER, deadline - self.host.now()))).me
+        results = {}
+        for target in targets:
+            share = (deadline - self.host.now()) / len(targets)  # a hung service leaves time for the others
+            results[target] = await self._probe_target(target, me, self.host.now() + share)
+        return {target: result for target, result in results.items() if result.problem}
+
+    async def wait_for_ready(
+        self, targets: Sequence[Target], deadline: float, flag: str = "--up-timeout"
+    ) -> list[Target]:
+        """Return the ready `targets` once there are any. Raise `RolloutError` at the `deadline` of `flag`."""
         while True:
-            me = (await self.own.view(max(ABSENT_AFTER, deadline - self.host.now()))).me
-            problems = {t: why for t in targets if (why := await self._problem(t, me.tags, me.host))}
-            if len(problems) < len(targets) or not targets or self.host.now() >= deadline:
-                return problems
-            for target, why in problems.items():
-                self.say(f"waiting: {why}", target.text)
+            failed = await self.probe(targets, deadline)
+            if ready := [target for target in targets if target not in failed]:
+                return ready
+            for target, result in failed.items():
+                if self.host.now() >= deadline:
+                    waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
+                    raise HealthCheckError(f"{target.text}: {result.problem}{waited}{result.advice(flag)}")
+                self.say(f"waiting: {result.problem}", target.text)
             await self.host.sleep(PROBE_INTERVAL)
 
-    async def wait_for_ready(self, targets: Sequence[Target], deadline: float) -> list[Target]:
-        """Return the ready `targets` as soon as there are any. Raise `RolloutError` at `deadline`."""
-        problems = await self.probe(targets, deadline)
-        if ready := [target for target in targets if target not in problems]:
-            return ready
-        target, why = next(iter(problems.items()))
-        waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
-        raise HealthCheckError(f"{target.text}: {why}{waited}")
-
-    async def _problem(self, target: Target, tags: Mapping[str, str], host: str) -> str:
-        found = endpoints(tags, host, [target])
-        if not found and not (target.is_role and target.tag in advertised(tags)):
-            return NOT_ADVERTISED
+    async def _probe_target(self, target: Target, me: MemberView, deadline: float) -> ProbeResult:
+        found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
+        if not found and not (target.is_role and target.tag in advertised(me.tags)):
+            return ProbeResult(NOT_ADVERTISED)
         for endpoint in found:
             for check in self.checks_of(target):
-                result = await self.host.probe(endpoint, check, self.check_headers.get(target, {}))
+                result = await self.host.probe(endpoint, check, headers, deadline - self.host.now())
                 if result.problem:
-                    return result.problem
+                    return result
                 if result.warning:
                     self.warn(result.warning)
-        return ""
+        return ProbeResult()
 
     def checks_of(self, target: Target) -> tuple[str, ...]:
         """Return the paths to request from `target`. The path "" only opens a connection."""

@@ -156,9 +156,13 @@ class RealHost:
                     break
         return responses
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
+    ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
-        return service_probe.probe(endpoint, check, headers, is_own=endpoint[0] == self._advertised_host)
+        return service_probe.probe(
+            endpoint, check, headers, wait, is_own=endpoint[0] == self._advertised_host
+        )
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the sockets that listen at `endpoint`."""

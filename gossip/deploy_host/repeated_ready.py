@@ -11,7 +11,7 @@ import os
 import sys
 from zlib import crc32
 
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest, read_status
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private
 from gossip.text.escape import one_line
 
@@ -93,6 +93,9 @@ def _status(endpoint: tuple[str, int], request: CheckRequest | None) -> int | No
     try:
         connection.settimeout(CONNECT_TIMEOUT)
         connection.connect((address.encode(), port))  # a str would load the IDNA codec
-        return request.send(connection) if request else None
+        if request is None:
+            return None
+        request.send(connection)
+        return read_status(connection)
     finally:
         connection.close()

@@ -1,19 +1,28 @@
 """Examines a service from its own host: whether it is ready, and which socket it listens on."""
 
+import select
 import socket
+import time
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from ipaddress import IPv4Address, IPv6Address
 
 from gossip.deploy.host import ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, CheckRequest
+from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, RESPONSE_TIMEOUT, CheckRequest, read_status
 from gossip.system.tcp_listeners import all_listeners
 from gossip.text.host_port import host_port
 
+HEDGE_INTERVAL = 5.0
+"""Seconds without a response after which a request is also sent over a new connection."""
+MAX_RESPONSE_TIME = 300.0
+"""The longest wait of one probe, in seconds. It limits the open connections."""
 
-def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own: bool = False) -> ProbeResult:
+
+def probe(
+    endpoint: Endpoint, check: str, headers: Mapping[str, str], seconds: float = 0.0, *, is_own: bool = False
+) -> ProbeResult:
     """Return whether the service at `endpoint` is ready.
 
     Args:
@@ -21,6 +30,7 @@ def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own:
         check: a path, or an ``http://`` URL whose host replaces the Host header. Without a `check`, an
             accepted connection is enough.
         headers: those of the load balancers' health check.
+        seconds: how long the response may take. It gets at least `RESPONSE_TIMEOUT`.
         is_own: whether `endpoint` has the address that this host advertises.
     """
     for address in _addresses(endpoint, is_own=is_own):
@@ -29,7 +39,7 @@ def probe(endpoint: Endpoint, check: str, headers: Mapping[str, str], *, is_own:
         except OSError:
             continue
         with connection:
-            return _request(connection, endpoint, check, headers) if check else ProbeResult()
+            return _request(connection, endpoint, check, headers, seconds) if check else ProbeResult()
     return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
 
 
@@ -55,16 +65,17 @@ def _is_local(host: str) -> bool:
 
 
 def _request(
-    connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str]
+    connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str], seconds: float
 ) -> ProbeResult:
     """Request `check` over `connection`."""
     sent = CheckRequest(endpoint, check, dict(headers))
     request = f"GET {sent.path} at {host_port(*endpoint)}"
+    deadline = time.monotonic() + min(seconds, MAX_RESPONSE_TIME)
     try:
         address = connection.getpeername()[:2]
-        status = sent.send(connection)
+        status = _first_status(sent, connection, deadline)
     except TimeoutError:
-        return ProbeResult(f"{request} gets no response")
+        return ProbeResult(f"{request} gets no response", has_timed_out=True)
     except OSError as error:
         return ProbeResult(f"{request} fails: {os_reason(error)}")
     except ValueError:
@@ -76,9 +87,32 @@ def _request(
     if retry := sent.retry_for(status):
         connection.close()  # a server with one worker may wait for that
         with suppress(OSError), socket.create_connection(address, CONNECT_TIMEOUT) as second:
-            if second_status := retry.send(second):
+            if second_status := _first_status(retry, second, deadline):
                 sent, status = retry, second_status
     return _result(request, status, sent.headers["Host"])
+
+
+def _first_status(request: CheckRequest, first: socket.socket, deadline: float) -> int | None:
+    """Send `request` until one connection has a response, and return its status.
+
+    An application that is loading may accept a connection and never respond to it, so new connections are
+    needed. A slow page needs the earlier connections to stay open.
+    """
+    deadline = max(deadline, time.monotonic() + RESPONSE_TIMEOUT)
+    address, connections = first.getpeername()[:2], [first]
+    request.send(first)
+    with ExitStack() as later:
+        while (remaining := deadline - time.monotonic()) > 0:
+            if readable := select.select(connections, [], [], min(remaining, HEDGE_INTERVAL))[0]:
+                readable[-1].settimeout(max(deadline - time.monotonic(), RESPONSE_TIMEOUT))
+                return read_status(readable[-1])
+            if remaining > HEDGE_INTERVAL:
+                with suppress(OSError):  # the application may be too busy with the first request
+                    connections.append(
+                        later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
+                    )
+                    request.send(connections[-1])
+    raise TimeoutError
 
 
 def _result(request: str, status: int, host: str) -> ProbeResult:

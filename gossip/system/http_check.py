@@ -9,6 +9,7 @@ from gossip.text.host_port import host_port
 
 CONNECT_TIMEOUT = 1.0
 RESPONSE_TIMEOUT = 3.0
+"""Seconds that a server gets for its response, even if the command has no time left."""
 PASSING = range(200, 400)
 """The status codes with which a check passes. HAProxy accepts the same by default."""
 MAY_REJECT_HOST = range(400, 500)
@@ -38,26 +39,30 @@ class CheckRequest:
             return CheckRequest(self._endpoint, self.path, self.headers | {"Host": FALLBACK_HOST})
         return None
 
-    def send(self, connection: _socket.socket) -> int | None:
-        """Send the request. Return the response's status, or None if the response is not HTTP.
+    def send(self, connection: _socket.socket) -> None:
+        """Send the request.
 
         Raises:
             ValueError: a header cannot be sent.
-            OSError: the connection has failed, or the server was silent for `RESPONSE_TIMEOUT`.
+            OSError: the connection has failed.
         """
         lines = [f"GET {self.path} HTTP/1.1", *(f"{name}: {value}" for name, value in self.headers.items())]
         if any("\r" in line or "\n" in line for line in lines):
             raise ValueError("a header contains a line break")
         connection.settimeout(RESPONSE_TIMEOUT)
-        return request_status(connection, lines, "latin-1")
+        send_request(connection, lines, "latin-1")
 
 
-def request_status(connection: _socket.socket, lines: list[str], encoding: str) -> int | None:
-    """Send the `lines` of a request. Return the response's status, or None if the response is not HTTP.
+def send_request(connection: _socket.socket, lines: list[str], encoding: str) -> None:
+    """Send the `lines` of a request that has no body."""
+    connection.sendall("\r\n".join([*lines, "", ""]).encode(encoding))
+
+
+def read_status(connection: _socket.socket) -> int | None:
+    """Return the status of the response, or None if the response is not HTTP.
 
     This reads until the headers of the final response end, so that the server can finish writing them.
     """
-    connection.sendall("\r\n".join([*lines, "", ""]).encode(encoding))
     received = b""
     while len(received) < MAX_HEAD_BYTES:
         data = connection.recv(READ_SIZE)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from gossip.system.http_check import PASSING, request_status
+from gossip.system.http_check import PASSING, read_status, send_request
 from gossip.text.host_port import parse_port, split_host_port
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 
@@ -45,8 +45,7 @@ def _try_server(request: CheckRequest, address: str) -> int | None:
     host, port = split_host_port(address) or (address, None)
     try:
         with socket.create_connection((host, parse_port(port or "") or 80), TRIAL_TIMEOUT) as connection:
-            return request_status(
-                connection, [f"{request.method} {request.path} {version}", *headers], "utf-8"
-            )
+            send_request(connection, [f"{request.method} {request.path} {version}", *headers], "utf-8")
+            return read_status(connection)
     except OSError:
         return None

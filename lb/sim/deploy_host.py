@@ -241,7 +241,9 @@ class SimulatedDeploy:
         self._connected()
         return self._responses
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Mapping[str, str]) -> ProbeResult:
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
+    ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         process = self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1])
         if process is not None and check and process.release is Release.HANG:

@@ -35,7 +35,7 @@ MAX_NETWORK_PROBLEMS = 2
     },
 )
 @click.command(cls=SerfCommand)
-@duration_option("--wait", "0s", "How long to wait. The load balancers always get 5s for a new health check.")
+@duration_option("--wait", "0s", "How long to wait. --check always gets 3s, and the load balancers get 5s.")
 @duration_option(
     "--soak", "0s", "Then watch the services for this long, and fail if they do worse than their peers."
 )
@@ -136,11 +136,12 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
     path = confirmation_file.confirmation_path(
         f"{rpc_addr} {options.services} {options.check} {options.soak}"
     )
-    earlier = confirmation_file.load_verdict(path)
+    # A new container may have the address of an earlier one, whose verdict says nothing about it.
+    earlier = None if options.replacement else confirmation_file.load_verdict(path)
     if isinstance(earlier, confirmation_file.Rejection):
         raise SoakFailedError(f"{earlier.reason} ({host.now() - earlier.at:.0f} s ago)")
     if earlier is not None:
-        await still_ready(host, earlier)
+        await still_ready(host, earlier, options.up_timeout)
         confirmation_file.link_command_line(path)
         return repeated_message(earlier.message)
     if options.soak:

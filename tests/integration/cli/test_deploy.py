@@ -169,7 +169,7 @@ SECURE = {"host": "shop", "x-forwarded-proto": "https"}
 def test_a_check_sends_the_load_balancers_headers_and_reports_a_redirect(
     endpoint, check, headers, problem, warning
 ):
-    for found, expected in zip(probe(endpoint, check, headers), (problem, warning), strict=True):
+    for found, expected in zip(probe(endpoint, check, headers)[:2], (problem, warning), strict=True):
         assert expected in found if expected else not found
 
 

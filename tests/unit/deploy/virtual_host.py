@@ -9,6 +9,7 @@ from gossip.drain.hold_query import HoldRequest, Question, Report, Verdict
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
 from gossip.drain.targets import parse_target
 from gossip.serf.tags import encode_tags
+from gossip.system.http_check import RESPONSE_TIMEOUT
 
 WEB, API = {"svc.web": "80"}, {"svc.api": "81"}
 YES = Report(Verdict.YES, has_http_check=True)
@@ -40,6 +41,7 @@ class VirtualHost:
         self.exit_code, self.command_time, self.start_error, self.leftover_time = 0, 1.0, "", 0.0
         self.on_command = lambda: None
         self.probe_warning = ""
+        self.response_times = {}  # by port
         self.overloaded = set()  # ports that listen, but accept no connection
         self.is_agent_up, self.connection, self.has_output = True, 0, True
         self.join_problem = ""
@@ -127,8 +129,13 @@ class VirtualHost:
         encode = hold_query.encode if name == hold_query.NAME else bytes
         return {member: encode(report) for member, report in reports.items() if report is not None}
 
-    async def probe(self, endpoint, check, headers):
+    async def probe(self, endpoint, check, headers, wait):
         self.probes.append((endpoint, check, headers))
+        if check and (needed := self.response_times.get(endpoint[1])):
+            wait = max(wait, RESPONSE_TIMEOUT)
+            await self.sleep(min(needed, wait))
+            if needed > wait:
+                return ProbeResult("no response", has_timed_out=True)
         if endpoint[1] in self.overloaded:
             return ProbeResult("timed out")
         return ProbeResult("refused" if {endpoint[1], check} & self.broken else "", self.probe_warning)

@@ -48,6 +48,7 @@ def test_ready_follows_the_load_balancer_until_its_first_success_is_remembered(s
     host.kill_daemon()
     assert host.gossip("ready").returncode == 1
     assert host.gossip("ready", "--remember", "--wait=1s").returncode == 0
+    assert host.gossip("admit", "--remember").returncode == 1
 
     links = list(host.folder.glob("gossip-ready-*/*.link"))
     (file,) = {link.resolve() for link in links}
