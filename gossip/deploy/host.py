@@ -13,6 +13,8 @@ from gossip.errors import GossipError
 PRESENT = ("alive", "leaving")
 """The statuses of a member that responds to queries."""
 
+Headers = Mapping[str, str]
+
 
 class AgentLostError(GossipError):
     """The host's agent does not respond, or rejects a request."""
@@ -106,9 +108,7 @@ class DeployHost(Protocol):
         """
         ...
 
-    async def probe(
-        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
-    ) -> ProbeResult:
+    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
         """Request the path or URL `check` and allow it `wait` seconds. If `check` is "", only connect."""
         ...
 

@@ -12,7 +12,15 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import TypeVar
 
-from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
+from gossip.deploy.host import (
+    PRESENT,
+    AgentLostError,
+    ClusterView,
+    Headers,
+    Interrupted,
+    MemberView,
+    ProbeResult,
+)
 from gossip.deploy.outcome import NOT_CONFIRMED
 from gossip.deploy_host import service_probe
 from gossip.deploy_host.child_command import ChildCommand, is_output_closed
@@ -156,13 +164,10 @@ class RealHost:
                     break
         return responses
 
-    async def probe(
-        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
-    ) -> ProbeResult:
+    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
         """Return whether `endpoint` is ready."""
-        return service_probe.probe(
-            endpoint, check, headers, wait, is_own=endpoint[0] == self._advertised_host
-        )
+        is_own = endpoint[0] == self._advertised_host
+        return service_probe.probe(endpoint, check, headers, wait, is_own=is_own)
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the sockets that listen at `endpoint`."""

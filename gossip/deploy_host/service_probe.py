@@ -3,11 +3,11 @@
 import select
 import socket
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from ipaddress import IPv4Address, IPv6Address
 
-from gossip.deploy.host import ProbeResult
+from gossip.deploy.host import Headers, ProbeResult
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, RESPONSE_TIMEOUT, CheckRequest, read_status
@@ -21,7 +21,7 @@ MAX_RESPONSE_TIME = 300.0
 
 
 def probe(
-    endpoint: Endpoint, check: str, headers: Mapping[str, str], seconds: float = 0.0, *, is_own: bool = False
+    endpoint: Endpoint, check: str, headers: Headers, seconds: float = 0.0, *, is_own: bool = False
 ) -> ProbeResult:
     """Return whether the service at `endpoint` is ready.
 
@@ -65,7 +65,7 @@ def _is_local(host: str) -> bool:
 
 
 def _request(
-    connection: socket.socket, endpoint: Endpoint, check: str, headers: Mapping[str, str], seconds: float
+    connection: socket.socket, endpoint: Endpoint, check: str, headers: Headers, seconds: float
 ) -> ProbeResult:
     """Request `check` over `connection`."""
     sent = CheckRequest(endpoint, check, dict(headers))
@@ -108,10 +108,9 @@ def _first_status(request: CheckRequest, first: socket.socket, deadline: float) 
                 return read_status(readable[-1])
             if remaining > HEDGE_INTERVAL:
                 with suppress(OSError):  # the application may be too busy with the first request
-                    connections.append(
-                        later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
-                    )
-                    request.send(connections[-1])
+                    connection = later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
+                    request.send(connection)
+                    connections.append(connection)
     raise TimeoutError
 
 

@@ -40,12 +40,7 @@ class CheckRequest:
         return None
 
     def send(self, connection: _socket.socket) -> None:
-        """Send the request.
-
-        Raises:
-            ValueError: a header cannot be sent.
-            OSError: the connection has failed.
-        """
+        """Send the request. Raise `ValueError` for an invalid header, or the connection's `OSError`."""
         lines = [f"GET {self.path} HTTP/1.1", *(f"{name}: {value}" for name, value in self.headers.items())]
         if any("\r" in line or "\n" in line for line in lines):
             raise ValueError("a header contains a line break")

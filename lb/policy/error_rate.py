@@ -170,17 +170,15 @@ class ErrorRates:
         counted = {name: self._counted.get(name, each) for name, each in before.backends.items()}
         backends = {name: _backend_increase(counted.get(name), each) for name, each in after.backends.items()}
         self._counted = {name: _highest(counted.get(name), each) for name, each in after.backends.items()}
-        self._with_tunnels = {
-            n for n, each in after.backends.items() if each.tunnels or n in self._with_tunnels
-        }
+        self._with_tunnels &= after.backends.keys()
+        self._with_tunnels |= {name for name, each in after.backends.items() if each.tunnels}
         ends: dict[str, list[_Ends]] = defaultdict(list)
         for name, server in after.servers.items():
             previous = before.servers.get(name, _NEW_SERVER)
             if server is previous or _counters(server) == _counters(previous):
                 continue
-            if server.attempts.started < previous.attempts.started or (server.responses or 0) < (
-                previous.responses or 0
-            ):
+            has_fewer_responses = (server.responses or 0) < (previous.responses or 0)
+            if has_fewer_responses or server.attempts.started < previous.attempts.started:
                 previous, self._open[name] = _NEW_SERVER, _NOTHING_OPEN  # the counters have started again
             now, then = server.attempts, previous.attempts
             if now.retried > then.retried or now.redispatched > then.redispatched:
@@ -264,14 +262,14 @@ def _ends(
     declined = was_open.declined + new.declined + errors
     truncated = max(0, aborts - declined)
 
+    # The remaining attempts have ended without a trace, unless they can be in flight.
     in_flight = min(without_final, after.requests)
     informed -= min(informed, ended_tunnels, without_final - in_flight)
     waiting, informed = max(0, in_flight - informed), min(informed, in_flight)
     declined = min(max(0, declined - aborts), after.requests - waiting)
     responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned)
-    return _Ends(
-        responses, lost, truncated, _Open(waiting, informed, declined, informed if has_tunnels else 0)
-    )
+    still_open = _Open(waiting, informed, declined, credited=informed if has_tunnels else 0)
+    return _Ends(responses, lost, truncated, still_open)
 
 
 def _increase(before: int, after: int) -> int:

@@ -12,7 +12,15 @@ from random import Random
 from types import coroutine
 from typing import TYPE_CHECKING, NamedTuple
 
-from gossip.deploy.host import PRESENT, AgentLostError, ClusterView, Interrupted, MemberView, ProbeResult
+from gossip.deploy.host import (
+    PRESENT,
+    AgentLostError,
+    ClusterView,
+    Headers,
+    Interrupted,
+    MemberView,
+    ProbeResult,
+)
 from gossip.drain.holds import Phase, holds_in
 from gossip.errors import ConfigError, LocalProtocolError
 from gossip.serf.effects import QueryAnswered
@@ -23,7 +31,7 @@ if TYPE_CHECKING:
     from collections import deque
     from collections.abc import Callable, Collection, Coroutine, Generator, Mapping, Sequence
 
-    from gossip.deploy.host import DeployHost
+    from gossip.deploy.host import DeployHost, Headers
     from gossip.deploy.outcome import DeployOutcome, Options
     from gossip.drain.targets import Endpoint
     from gossip.serf.effects import Effect
@@ -241,9 +249,7 @@ class SimulatedDeploy:
         self._connected()
         return self._responses
 
-    async def probe(
-        self, endpoint: Endpoint, check: str, headers: Mapping[str, str], wait: float
-    ) -> ProbeResult:
+    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         process = self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1])
         if process is not None and check and process.release is Release.HANG:
