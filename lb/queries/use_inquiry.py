@@ -1,7 +1,7 @@
 """Decides whether a member's servers are healthy and in rotation (`Question.USE`). This module does no I/O.
 
-Each server gets its verdict from the first guard that applies in `UseInquiry._server_report`. The member gets
-the worst of these verdicts, and the response counts with which it judges its soak.
+`ServerJudge` gives each server a verdict, and `ResponseCounts` counts the responses for the member's soak.
+`UseInquiry` reports the worst verdict with these counts.
 """
 
 from collections import defaultdict
@@ -52,6 +52,66 @@ class FreshCheck:
         return self._is_fresh and server.health.is_up and is_passing
 
 
+class ServerJudge:
+    """Gives one server its verdict. An `is_legacy` query awaits no fresh check and no slow start."""
+
+    def __init__(self, *, is_legacy: bool) -> None:
+        self._is_legacy = is_legacy
+        self._check = FreshCheck()
+
+    def poll(self, server: Server, view: ServerView | None, snapshot: Snapshot) -> Report:
+        """Take one poll, and return the report of the first guard that applies."""
+        if view is None or view.address not in ("", server.address):
+            return Report(Verdict.PENDING, f"the proxy does not have {server.address} yet")
+        if view.is_manual and view.traffic is Traffic.MAINTENANCE:
+            return Report(Verdict.WITHHELD, "an operator has put it into maintenance")
+        decisions = snapshot.decisions
+        exclusions = decisions.exclusions(server.key) if server.key in decisions.draining else ()
+        urgency = exclusions[0].cause.urgency if exclusions else None
+        if self._is_legacy:
+            is_fresh = view.health.is_up or urgency is Urgency.OPERATOR
+            is_down = view.is_down and not is_fresh
+        else:
+            self._check.observe(view, snapshot.now)
+            is_fresh = self._check.has_passed(view)
+            is_down = view.is_down or (view.check.has_failed and not view.check.is_changing)
+        is_ejected = bool(exclusions) and exclusions[0].cause is Cause.EJECTED
+        is_excused = is_ejected and _continues_old_fault(server, snapshot)
+        if urgency not in (None, Urgency.OPERATOR) and not is_excused:
+            verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
+            return Report(verdict, statements(exclusions, server.member), fails_requests=is_ejected)
+        if is_down:
+            return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
+        if view.check.exists and not is_fresh:
+            return Report(Verdict.PENDING, "no new health check has finished yet")
+        return self._traffic_report(server, exclusions, view)
+
+    def _traffic_report(self, server: Server, exclusions: Sequence[Exclusion], view: ServerView) -> Report:
+        """Return the report for a server that is healthy."""
+        if exclusions:
+            return Report(Verdict.WITHHELD, statements(exclusions, server.member))
+        if view.is_manual:
+            return Report(Verdict.WITHHELD, "an operator has drained it in the proxy")
+        if view.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or view.health is Health.EXCLUDED:
+            return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
+        if not view.traffic.gets_requests:
+            return Report(Verdict.PENDING, "it is still drained")
+        if view.slow_start < FULL_WEIGHT and not self._is_legacy:
+            done = view.slow_start - view.slow_start % SLOW_START_STEP
+            return Report(Verdict.PENDING, f"healthy, in slow start ({done}% done)")
+        return Report(Verdict.YES, "" if view.check.exists else "without a health check")
+
+
+def _continues_old_fault(server: Server, snapshot: Snapshot) -> bool:
+    """Return whether an ejected `server` still serves some requests, and failed others before its deploy.
+
+    The ejection then says nothing about the release. A soak still compares the failure rates.
+    """
+    old_fault = snapshot.history.old_fault((server.backend, server.member))
+    attempts = snapshot.attempts_of(server)
+    return old_fault in (OldFault.ERRORS, OldFault.OWN_OUTAGE) and attempts.failed < attempts.total
+
+
 class ResponseCounts:
     """Counts the responses of a deploy's servers and of their peers in one backend, since the first poll."""
 
@@ -95,13 +155,12 @@ class ResponseCounts:
 
 
 class UseInquiry:
-    """Polls whether a member is in rotation. An `is_legacy` query awaits no fresh check and no slow start."""
+    """Polls whether a member is in rotation. `is_legacy` is explained in `ServerJudge`."""
 
     def __init__(self, *, is_legacy: bool) -> None:
         self.outdated: Sequence[Server] = ()  # see `lb.queries.replacement`
         self._baselines: dict[str, Baseline] = {}  # of the outdated servers, by backend
-        self._is_legacy = is_legacy
-        self._checks: dict[Server, FreshCheck] = defaultdict(FreshCheck)
+        self._judges: dict[Server, ServerJudge] = defaultdict(lambda: ServerJudge(is_legacy=is_legacy))
         self._counts: dict[str, ResponseCounts] = defaultdict(ResponseCounts)
 
     def poll(
@@ -119,12 +178,7 @@ class UseInquiry:
         advertised = {(each.key, each.host, each.port) for each in subject.registrations}
         current = [each for each in subject.servers if (each.key, each.host, each.port) in advertised]
         own = {each.full_name: views[each.full_name] for each in current if each.full_name in views}
-        for server in current:
-            view = own.get(server.full_name)
-            if view is not None and _has_address(view, server) and not _is_in_manual_maintenance(view):
-                self._checks[server].observe(view, snapshot.now)
-
-        reports = [self._server_report(each, views.get(each.full_name), snapshot) for each in current]
+        reports = [self._judges[each].poll(each, views.get(each.full_name), snapshot) for each in current]
         if len(current) < len(advertised) or {each.backend for each in current} != set(subject.backends):
             reason = snapshot.decisions.refused().get(
                 subject.member.name, "it is not in the configuration yet"
@@ -169,61 +223,3 @@ class UseInquiry:
             return replace(counters, before=self._baselines.get(backend, Baseline()).attempts)
         counters = self._counts[backend].count(backend, own, deploy.hold.release, snapshot)
         return replace(counters, before=snapshot.history.before((backend, deploy.member)))
-
-    def _server_report(self, server: Server, view: ServerView | None, snapshot: Snapshot) -> Report:
-        if view is None or not _has_address(view, server):
-            return Report(Verdict.PENDING, f"the proxy does not have {server.address} yet")
-        if _is_in_manual_maintenance(view):
-            return Report(Verdict.WITHHELD, "an operator has put it into maintenance")
-        decisions = snapshot.decisions
-        exclusions = decisions.exclusions(server.key) if server.key in decisions.draining else ()
-        urgency = exclusions[0].cause.urgency if exclusions else None
-        if self._is_legacy:
-            is_fresh = view.health.is_up or urgency is Urgency.OPERATOR
-            is_down = view.is_down and not is_fresh
-        else:
-            is_fresh = self._checks[server].has_passed(view)
-            is_down = view.is_down or (view.check.has_failed and not view.check.is_changing)
-        is_ejected = bool(exclusions) and exclusions[0].cause is Cause.EJECTED
-        is_excused = is_ejected and _continues_old_fault(server, snapshot)
-        if urgency not in (None, Urgency.OPERATOR) and not is_excused:
-            verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
-            return Report(verdict, statements(exclusions, server.member), fails_requests=is_ejected)
-        if is_down:
-            return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
-        if view.check.exists and not is_fresh:
-            return Report(Verdict.PENDING, "no new health check has finished yet")
-        return self._traffic_report(server, exclusions, view)
-
-    def _traffic_report(self, server: Server, exclusions: Sequence[Exclusion], view: ServerView) -> Report:
-        """Return the report for a server that is healthy."""
-        if exclusions:
-            return Report(Verdict.WITHHELD, statements(exclusions, server.member))
-        if view.is_manual:
-            return Report(Verdict.WITHHELD, "an operator has drained it in the proxy")
-        if view.traffic in (Traffic.STANDBY, Traffic.NO_WEIGHT) or view.health is Health.EXCLUDED:
-            return Report(Verdict.WITHHELD, f"{server.full_name} is healthy: {view.traffic}")
-        if not view.traffic.gets_requests:
-            return Report(Verdict.PENDING, "it is still drained")
-        if view.slow_start < FULL_WEIGHT and not self._is_legacy:
-            done = view.slow_start - view.slow_start % SLOW_START_STEP
-            return Report(Verdict.PENDING, f"healthy, in slow start ({done}% done)")
-        return Report(Verdict.YES, "" if view.check.exists else "without a health check")
-
-
-def _has_address(view: ServerView, server: Server) -> bool:
-    return view.address in ("", server.address)
-
-
-def _is_in_manual_maintenance(view: ServerView) -> bool:
-    return view.is_manual and view.traffic is Traffic.MAINTENANCE
-
-
-def _continues_old_fault(server: Server, snapshot: Snapshot) -> bool:
-    """Return whether an ejected `server` still serves some requests, and failed others before its deploy.
-
-    The ejection then says nothing about the release. A soak still compares the failure rates.
-    """
-    old_fault = snapshot.history.old_fault((server.backend, server.member))
-    attempts = snapshot.attempts_of(server)
-    return old_fault in (OldFault.ERRORS, OldFault.OWN_OUTAGE) and attempts.failed < attempts.total
