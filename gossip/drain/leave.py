@@ -62,7 +62,7 @@ class LeaveProgress:
             return None
         for name, until in self._returning.items():
             if now >= until:
-                self._stop_waiting_for(name, now)
+                self._finish_round_for(name, now)
         if not self.pending:
             return None
         times = (self._round_began + offset for offset in protocol.query_times())
@@ -81,7 +81,7 @@ class LeaveProgress:
             self._confirmed_at[balancer] = now
         has_requests = payload.startswith(CUT)
         if not has_requests:
-            self._stop_waiting_for(balancer, now)
+            self._finish_round_for(balancer, now)
 
     def observe(self, effects: Iterable[Effect], now: float) -> None:
         """Take the effects of the leaving member's node."""
@@ -90,12 +90,16 @@ class LeaveProgress:
                 self._returning.pop(effect.member.name, None)
             elif isinstance(effect, MemberLeft | MemberFailed):  # it can no longer respond
                 self._confirmed_at.pop(effect.member.name, None)
-                self._stop_waiting_for(effect.member.name, now)
+                self._finish_round_for(effect.member.name, now)
 
-    def _stop_waiting_for(self, balancer: str, now: float) -> None:
-        if self.pending != {balancer}:
+    def _finish_round_for(self, balancer: str, now: float) -> None:
+        if self.pending == {balancer}:
+            self._start_next_round(now)
+        else:
             self.pending.discard(balancer)
-            return
+
+    def _start_next_round(self, now: float) -> None:
+        """Wait only for the load balancers whose confirmation is too old, which may be none."""
         self.pending = {name for name, at in self._confirmed_at.items() if now >= at + RELEASE_TIME}
         for name in self.pending:
             del self._confirmed_at[name]
