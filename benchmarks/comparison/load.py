@@ -64,7 +64,12 @@ class Load:
 
 
 @contextmanager
-def open_loop(address: Address, rate: float, requests: Sequence[Request] = (Request(),)) -> Iterator[Load]:
+def open_loop(
+    address: Address,
+    rate: float,
+    requests: Sequence[Request] = (Request(),),
+    timeout: float = REQUEST_TIMEOUT,
+) -> Iterator[Load]:
     """Send `rate` requests per second from another thread, cycling through `requests`.
 
     Requests that are in flight at the end of the block are abandoned.
@@ -79,7 +84,7 @@ def open_loop(address: Address, rate: float, requests: Sequence[Request] = (Requ
                 if stopped.is_set():
                     break
                 load.exchanges.append(exchange := Exchange(request, time.time()))
-                nursery.start_soon(_perform, address, exchange)
+                nursery.start_soon(_perform, address, exchange, timeout)
             nursery.cancel_scope.cancel()
 
     thread = threading.Thread(target=trio.run, args=(send,), daemon=True)
@@ -91,10 +96,10 @@ def open_loop(address: Address, rate: float, requests: Sequence[Request] = (Requ
         thread.join()
 
 
-async def _perform(address: Address, exchange: Exchange) -> None:
-    """Send the request of `exchange`, and record the outcome in it."""
+async def _perform(address: Address, exchange: Exchange, seconds: float) -> None:
+    """Send the request of `exchange`, and record the outcome in it. Give up after `seconds`."""
     try:
-        with trio.fail_after(REQUEST_TIMEOUT), trio.socket.socket() as connection:
+        with trio.fail_after(seconds), trio.socket.socket() as connection:
             await connection.connect(address)
             stream = trio.SocketStream(connection)
             await stream.send_all(exchange.request.encode())

@@ -1,1 +1,1 @@
-"""Measures how the cost of gossip-lb and HAProxy grows with the number of servers and routes."""
+"""Measures how the cost of gossip-lb, HAProxy and an agent grows with the servers, routes and members."""

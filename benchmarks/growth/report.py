@@ -36,31 +36,34 @@ def _medians(title: str, trials: Trials, rows: Mapping[str, str]) -> str:
     sizes = sorted(trials)
     return markdown(
         (title, *(f"{size:,}" for size in sizes)),
-        ((label, *(_number(_median(trials[size], name)) for size in sizes)) for name, label in rows.items()),
+        ((label, *(number(median_of(trials[size], name)) for size in sizes)) for name, label in rows.items()),
     )
 
 
 def _goals(servers: Trials, routes: Trials) -> str:
     rows = []
     if {100, 5000} <= servers.keys():
-        ratio = _median(servers[5000], "new_server_cpu") / _median(servers[100], "new_server_cpu")
-        rows.append(("CPU for one new server among 5,000, against one among 100", _times(ratio), _times(3)))
+        ratio = median_of(servers[5000], "new_server_cpu") / median_of(servers[100], "new_server_cpu")
+        rows.append(("CPU for one new server among 5,000, against one among 100", times(ratio), times(3)))
     if 10_000 in servers:
-        stall = _number(_median(servers[10_000], "outage_stall"))
+        stall = number(median_of(servers[10_000], "outage_stall"))
         rows.append(("Longest event-loop stall with 10,000 servers, 40% down", f"{stall} ms", "100 ms"))
     if {10, 1000} <= routes.keys():
-        ratio = _median(routes[1000], "request_cpu") / _median(routes[10], "request_cpu")
-        rows.append(("HAProxy's CPU per request with 1,000 routes, against 10", _times(ratio), _times(1.3)))
+        ratio = median_of(routes[1000], "request_cpu") / median_of(routes[10], "request_cpu")
+        rows.append(("HAProxy's CPU per request with 1,000 routes, against 10", times(ratio), times(1.3)))
     return markdown(("goal", "measured", "limit"), rows) if rows else ""
 
 
-def _median(trials: Sequence[Figures], name: str) -> float:
+def median_of(trials: Sequence[Figures], name: str) -> float:
+    """Return the median of the figure `name`."""
     return median(figures[name] for figures in trials)
 
 
-def _number(value: float) -> str:
+def number(value: float) -> str:
+    """Format `value`, with a decimal only if it is small."""
     return f"{value:,.0f}" if value >= 20 else f"{value:.1f}"
 
 
-def _times(ratio: float) -> str:
-    return f"{ratio:.1f}\N{MULTIPLICATION SIGN}"
+def times(ratio: float, decimals: int = 1) -> str:
+    """Format `ratio` as a factor."""
+    return f"{ratio:.{decimals}f}\N{MULTIPLICATION SIGN}"

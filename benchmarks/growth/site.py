@@ -50,8 +50,8 @@ class Site:
         self._size = size
         self._ports_per_host = min(MAX_PORTS_PER_HOST, size // 10)
         self._host_count = ceil(size / self._ports_per_host)
-        self._start_application(STABLE_PORTS)
-        self._fragile_application = self._start_application(FRAGILE_PORTS)
+        start_application(folder, STABLE_PORTS)
+        self._fragile_application = start_application(folder, FRAGILE_PORTS)
         self._hosts = Hosts(self._host_count + SPARE_HOSTS, BALANCER)
         threading.Thread(target=self._hosts.run, daemon=True).start()
         self.pid = self._start_balancer(routes).pid
@@ -99,16 +99,6 @@ class Site:
     def _server_count(self, host: int) -> int:
         return min(self._ports_per_host, self._size - host * self._ports_per_host)
 
-    def _start_application(self, first_port: int) -> subprocess.Popen[bytes]:
-        config = self._folder / f"application-{first_port}.cfg"
-        config.write_text(
-            "global\n nbthread 1\n maxconn 2000\n"
-            "defaults\n mode http\n timeout client 30s\n timeout server 30s\n timeout connect 1s\n"
-            f"frontend application\n bind :{first_port}-{first_port + MAX_PORTS_PER_HOST}\n"
-            f" http-request return status 200 content-type text/plain string {RESPONSE_BODY.decode()}\n"
-        )
-        return self._start(config.stem, "haproxy", "-db", "-f", config)
-
     def _start_balancer(self, routes: Sequence[str]) -> subprocess.Popen[bytes]:
         backends = [f"b{number}" for number in range(ceil(self._size / SERVERS_PER_BACKEND))]
         table = dict.fromkeys(routes, backends[0]) or {f"{name}.test": name for name in backends}
@@ -119,17 +109,8 @@ class Site:
         settings = self._folder / "lb.toml"
         settings.write_text("\n".join(lines))
         self._config.parent.mkdir()
-        host = BALANCER.host
-        return self._start(
-            "gossip-lb", *_GOSSIP_LB, "run", "--node", "lb", "--bind", host, "--rpc-addr", f"{host}:7373",
-            "--http", f"{host}:{DASHBOARD_PORT}", "--listen", f"{host}:{PROXY_PORT}", "--start-haproxy",
-            "--config-path", self._config, "--lb-config", settings,
-            "--admin-socket", self._folder / "admin.sock", "--master-socket", self._folder / "master.sock",
-        )  # fmt: skip
-
-    def _start(self, name: str, *command: object) -> subprocess.Popen[bytes]:
-        with (self._folder / f"{name}.log").open("wb") as log:
-            return subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        arguments = (*balancer_arguments(self._config), "--lb-config", settings)
+        return start(self._folder, "gossip-lb", *_GOSSIP_LB, *arguments)
 
     def _wait_for(self, condition: Callable[[], bool], what: str) -> None:
         def is_met() -> bool:
@@ -141,7 +122,7 @@ class Site:
         eventually(is_met, TIMEOUT, lambda: f"{what}\n{log.read_text()[-2000:]}", interval=POLL_INTERVAL)
 
     def _ask(self, command: str) -> str:
-        return send_command(self._folder / "admin.sock", command, TIMEOUT)
+        return send_command(self._config.with_name("admin.sock"), command, TIMEOUT)
 
     def _count_active(self) -> int:
         """Count the servers that receive requests. HAProxy lists only the backends, which is cheap."""
@@ -163,6 +144,34 @@ class Site:
 
 
 _GOSSIP_LB = (sys.executable, "-m", "lb")
+
+
+def start(folder: Path, name: str, *command: object) -> subprocess.Popen[bytes]:
+    """Start `command`, with its log in `folder`."""
+    with (folder / f"{name}.log").open("wb") as log:
+        return subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+
+def start_application(folder: Path, first_port: int) -> subprocess.Popen[bytes]:
+    """Start a web server that responds on all addresses, at `first_port` and the following ports."""
+    config = folder / f"application-{first_port}.cfg"
+    config.write_text(
+        "global\n nbthread 1\n maxconn 2000\n"
+        "defaults\n mode http\n timeout client 30s\n timeout server 30s\n timeout connect 1s\n"
+        f"frontend application\n bind :{first_port}-{first_port + MAX_PORTS_PER_HOST}\n"
+        f" http-request return status 200 content-type text/plain string {RESPONSE_BODY.decode()}\n"
+    )
+    return start(folder, config.stem, "haproxy", "-db", "-f", config)
+
+
+def balancer_arguments(config: Path) -> list[object]:
+    """Return the arguments with which gossip-lb runs HAProxy from the file `config`."""
+    host = BALANCER.host
+    return [
+        "run", "--node", "lb", "--bind", host, "--rpc-addr", f"{host}:7373", "--config-path", config,
+        "--http", f"{host}:{DASHBOARD_PORT}", "--listen", f"{host}:{PROXY_PORT}", "--start-haproxy",
+        "--admin-socket", config.with_name("admin.sock"), "--master-socket", config.with_name("master.sock"),
+    ]  # fmt: skip
 
 
 def _is_fragile(host: int) -> bool:

@@ -1,6 +1,7 @@
 """Runs one trial inside new namespaces, and prints its figures as JSON.
 
-Usage: ``python -m benchmarks.growth.trial servers|routes NUMBER``
+Usage: ``python -m benchmarks.growth.trial servers|routes NUMBER``, or
+``python -m benchmarks.growth.trial costs|stalls|balancer NUMBER PROGRAM [features]``
 """
 
 import json
@@ -14,12 +15,12 @@ from statistics import median
 
 from benchmarks.comparison.namespace import raise_loopback
 from benchmarks.comparison.proc import cpu_seconds, memory
-from benchmarks.growth.instruments import StallMeter, cpu_with_children, wakeups
+from benchmarks.growth.crowd_trial import measure_balancer, measure_costs, measure_stalls
+from benchmarks.growth.instruments import MIB, StallMeter, cpu_with_children, wakeups
 from benchmarks.growth.report import Figures
 from benchmarks.growth.site import BALANCER, PROXY_PORT, RESPONSE_BODY, SPARE_HOSTS, TIMEOUT, Site
 from lb.haproxy.api.observer import FULL_INTERVAL_PER_SERVER, QUIET_TIME
 
-MIB = 2**20
 SETTLE_MARGIN = 3.0
 """Seconds to wait after gossip-lb should have read the last changes of the arriving servers."""
 REST_SECONDS = 8.0
@@ -108,14 +109,20 @@ def _request_on_each(connections: list[socket.socket], host: str) -> None:
                 raise ConnectionError(f"unexpected response for {host}: {response!r}")
 
 
-def main(kind: str, size: str) -> None:
+def main(kind: str, size: str, *arguments: str) -> None:
     """Run the trial. When this process exits, the kernel kills all other processes in its PID namespace."""
     if os.getpid() != 1:
         sys.exit("a trial needs its own namespaces: run 'python -m benchmarks.growth'")
     raise_loopback()
-    measure = {"servers": measure_servers, "routes": measure_routes}[kind]
+    measure = {
+        "servers": measure_servers,
+        "routes": measure_routes,
+        "costs": measure_costs,
+        "stalls": measure_stalls,
+        "balancer": measure_balancer,
+    }[kind]
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
-        figures = measure(Path(folder), int(size))
+        figures = measure(Path(folder), int(size), *arguments)
     print(json.dumps({name: round(value, 2) for name, value in figures.items()}))
 
 
