@@ -114,7 +114,7 @@ class Crowd:
         stages = {
             "vanish": (self._suspect, self._declare_dead),
             "return": (self._return,),
-            "leave": (self._leave,),
+            "leave": (self._announce_leave, self._leave),
             "arrive": (self._arrive,),
         }
         return [parts for stage in stages[event] for parts in _fill_datagrams(COPIES * list(stage()))]
@@ -131,11 +131,14 @@ class Crowd:
     def _return(self) -> Iterator[bytes]:
         return (encode(member.announce()) for member in self._changing)
 
-    def _leave(self) -> Iterator[bytes]:
+    def _announce_leave(self) -> Iterator[bytes]:
         for ltime, member in enumerate(self._changing, 3):
-            member.status, name = "left", member.alive.node
-            yield USER + encode_serf(LeaveIntent(ltime, name))
-            yield encode(Dead(member.alive.incarnation, name, name))
+            yield USER + encode_serf(LeaveIntent(ltime, member.alive.node))
+
+    def _leave(self) -> Iterator[bytes]:
+        for member in self._changing:
+            member.status = "left"
+            yield encode(Dead(member.alive.incarnation, member.alive.node, member.alive.node))
 
     def _arrive(self) -> Iterator[bytes]:
         return (encode(self._add(NEW_ZONE).alive) for _ in self._changing)

@@ -95,7 +95,7 @@ class QueryRouter:
             if isinstance(effect, QueryReceived):
                 for respondent in self.internal_respondents if effect.query.is_internal else self.respondents:
                     respondent(effect.query)
-            elif isinstance(effect, QueryAcked | QueryAnswered):
+            elif isinstance(effect, (QueryAcked, QueryAnswered)):
                 self._deliver(effect)
             elif isinstance(effect, QueryFinished) and (listener := self._listeners.pop(effect.token, None)):
                 listener(effect)

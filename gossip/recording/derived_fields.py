@@ -17,7 +17,7 @@ from gossip.swim.timers import Deadlines
 
 _BACKLOGS = {Runtime: "backlog", BroadcastQueue: "_backlog", Piggyback: "_backlog", SwimNode: "_backlog"}
 _DERIVED = {*_BACKLOGS.items(), (BroadcastQueue, "_first"), (Deadlines, "_next"), (Member, "address")}
-_DERIVED.add((Roster, "notable"))
+_DERIVED |= {(Roster, "_notable"), (Roster, "_is_notable_sorted")}
 
 
 def stored_fields(kind: type, names: Iterable[str]) -> tuple[str, ...]:
@@ -27,7 +27,8 @@ def stored_fields(kind: type, names: Iterable[str]) -> tuple[str, ...]:
 
 def derive_fields(node: SerfNode, objects: Iterable[object]) -> None:
     """Set the derived fields of a loaded `node`, which consists of `objects`."""
-    node._roster.notable = dict(node._roster.members)  # more members only cost time
+    node._roster._notable = dict(node._roster.members)  # more members only cost time
+    node._roster._is_notable_sorted = True
     backlog = Backlog()
     backlog.has_timer = GOSSIP in node.swim.deadlines
     for queue in (node.swim.queue, *node._broadcasts.queues):

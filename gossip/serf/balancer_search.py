@@ -13,7 +13,6 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from gossip.serf.roster import GONE
-from gossip.serf.tags import is_balancer
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class BalancerSearch:
     def member_missed(self, name: str, now: float) -> None:
         """Begin a search if the member `name`, which is suspected or gone, is a load balancer."""
         member = self._roster.members.get(name)
-        if member is None or not is_balancer(member.tags):
+        if member is None or not member.is_balancer:
             return
         self._ends_at = now + SEARCH_PERIOD
         if SEARCH not in self._runtime.deadlines:
@@ -72,4 +71,4 @@ class BalancerSearch:
 
     def _has_balancer(self, suspects: Container[str]) -> bool:
         live = (member for member in self._roster.notable.values() if member.status not in GONE)
-        return any(is_balancer(member.tags) and member.name not in suspects for member in live)
+        return any(member.is_balancer and member.name not in suspects for member in live)

@@ -21,8 +21,10 @@ if TYPE_CHECKING:
 
     from gossip.wire.serf_messages import PastEvents
 
-ROWS = 128
-"""Members per chunk. Merging this many takes five milliseconds if all of them are new."""
+ROWS = 64
+"""Members per chunk. Merging and logging this many takes five milliseconds if all of them are new."""
+SMALL_ROWS = 128
+"""Most members that are merged without splitting."""
 ENTRIES = 512
 """Member names or user events per chunk. Merging this many takes a few milliseconds."""
 SMALL_STATE = 8 * 1024
@@ -39,7 +41,7 @@ class PushPullChunk(PushPull, frozen=True, gc=False):
 
 def is_small(remote: PushPull) -> bool:
     """Return whether `remote` is small enough to merge without splitting."""
-    return len(remote.nodes) <= ROWS and len(remote.user_state) <= SMALL_STATE
+    return len(remote.nodes) <= SMALL_ROWS and len(remote.user_state) <= SMALL_STATE
 
 
 def split_into_chunks(

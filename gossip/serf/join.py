@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 from gossip.errors import LocalProtocolError
 from gossip.serf.effects import ContactSeed, JoinEnded, ResolveSeeds
 from gossip.serf.roster import GONE
-from gossip.serf.tags import is_balancer
 from gossip.swim.timers import Timer
 
 if TYPE_CHECKING:
@@ -258,7 +257,7 @@ class Join:
         """Return the addresses of the live members that an attempt need not contact."""
         if cause is Cause.SEARCH:  # the replacement of a suspected load balancer may have its address
             live = (member for member in self._roster.notable.values() if member.status not in GONE)
-            return (member.address for member in live if not is_balancer(member.tags))
+            return (member.address for member in live if not member.is_balancer)
         return self._roster.addresses() if cause is Cause.REUNION else ()
 
     def _possible_responders(self, to: Address) -> list[str]:

@@ -7,7 +7,7 @@ combines the two, and is what the CLI, the IPC and the load balancer see.
 from collections.abc import Mapping
 from enum import IntEnum
 
-from gossip.serf.tags import decode_tags
+from gossip.serf.tags import BALANCER_ROLE, DRAIN_VERSION, HOLD, decode_tags, is_balancer
 from gossip.wire.address import Address, unpack_address
 from gossip.wire.coordinate_codec import Coordinate
 from gossip.wire.messages import Alive
@@ -56,6 +56,17 @@ class SerfMember:
     def tags(self) -> Mapping[str, str]:
         """The tags that the member announces."""
         return decode_tags(self.alive.meta)
+
+    @property
+    def is_balancer(self) -> bool:
+        """Whether the member is a load balancer. Searching the encoded tags saves decoding most of them."""
+        meta = self.alive.meta
+        return (BALANCER_ROLE.encode() in meta or DRAIN_VERSION.encode() in meta) and is_balancer(self.tags)
+
+    @property
+    def has_hold(self) -> bool:
+        """Whether the member has the tag of a deploy or a drain."""
+        return HOLD.encode() in self.alive.meta and any(tag.startswith(HOLD) for tag in self.tags)
 
     def become(self, status: MemberStatus, now: float) -> None:
         """Set the status, and update `changed_at` if the status is different."""

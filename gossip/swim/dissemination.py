@@ -128,7 +128,9 @@ class BroadcastQueue:
         self._size += 1
         self._backlog.queued += 1
         self._backlog.unsent += 1
-        self._insert([broadcast])
+        if not self.tiers:
+            self.tiers.append({})
+        self.tiers[0].setdefault(len(data), []).append(broadcast)
 
     def discard(self, key: object) -> None:
         """Drop the broadcast that is queued under `key`, if any, and report it as finished."""
@@ -200,11 +202,14 @@ class BroadcastQueue:
             self.tiers.append({})
         tier = self.tiers[transmits]
         stack = tier.setdefault(length, group)
-        if stack is not group:
-            is_newer = group[0].serial > stack[-1].serial
+        if stack is group:
+            return
+        if group[0].serial > stack[-1].serial:
             stack += group
-            if not is_newer:
-                stack.sort(key=_serial)
+        else:  # the stack can hold a broadcast for each member, so sort only the part that `group` overlaps
+            start = bisect_left(stack, group[0].serial, key=_serial)
+            end = bisect_left(stack, group[-1].serial, start, key=_serial)
+            stack[start:end] = sorted(stack[start:end] + group, key=_serial)
 
     def _drop(self, broadcast: Broadcast) -> None:
         tier = self.tiers[broadcast.transmits]

@@ -7,6 +7,7 @@ therefore make the cluster impossible to join, so such a member is kept out of t
 """
 
 from collections.abc import Iterable
+from operator import contains
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.messages import MemberState, NodeState
@@ -42,6 +43,8 @@ class Versions:
         Raises:
             RemoteProtocolError: the versions are incompatible, so the member must not be added.
         """
+        if all(map(contains, self._counts, versions)):
+            return  # the counted versions are compatible with each other
         for kind, low, high, current in KINDS:
             floor = max(versions[low], *self._counts[low])
             ceiling = min(versions[high], *self._counts[high])

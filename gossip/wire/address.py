@@ -63,9 +63,8 @@ def unpack_address(raw: bytes, port: int) -> Address:
     """
     if len(raw) not in ADDRESS_LENGTHS or not 0 <= port <= MAX_PORT:
         raise RemoteProtocolError(f"address of {len(raw)} bytes with port {port}: expected 4 or 16 bytes")
-    ip = ip_address(raw)
-    mapped = ip.ipv4_mapped if isinstance(ip, IPv6Address) else None
-    return Address(str(mapped or ip), port)
+    raw = raw.removeprefix(MAPPED_PREFIX)
+    return Address("{}.{}.{}.{}".format(*raw) if len(raw) == 4 else str(IPv6Address(raw)), port)
 
 
 def pack_address(host: str) -> bytes:

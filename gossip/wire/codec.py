@@ -111,7 +111,7 @@ def decode_gossip(part: bytes) -> Alive | Suspect | Dead:
         RemoteProtocolError: `part` has another type, is malformed, or is longer than `MAX_GOSSIP_BYTES`.
     """
     message = decode(part)
-    if not isinstance(message, Alive | Suspect | Dead):
+    if not isinstance(message, (Alive, Suspect, Dead)):
         raise RemoteProtocolError(f"message type {part[:1].hex()} is not gossip")
     return message
 

@@ -128,7 +128,7 @@ def _decode_gossip(payload: bytes) -> SerfGossip:
             f"serf message of {len(payload)} bytes: expected at most {MAX_SERF_GOSSIP_BYTES}"
         )
     message = decode_serf(payload)
-    if not isinstance(message, LeaveIntent | JoinIntent | UserEvent | Query):
+    if not isinstance(message, SerfGossip):
         raise RemoteProtocolError(f"serf message type {payload[:1].hex()} is not gossip")
     return message
 

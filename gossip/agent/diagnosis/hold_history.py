@@ -55,7 +55,7 @@ class HoldHistory:
     def update(self, member: SerfMember, now: float) -> None:
         """Record how the holds of `member` differ from those at the previous call."""
         before = self._known.pop(member.name, {})
-        after = {hold.id: hold for hold in holds_in(member.tags)}
+        after = {hold.id: hold for hold in holds_in(member.tags)} if member.has_hold else {}
         if after:
             self._known[member.name] = after
         for hold in before.values():

@@ -4,7 +4,6 @@ The history of one member is called its *case*. It exists only for display, and 
 on it. A member that has only joined has no case, so a large healthy cluster uses no memory here.
 """
 
-from collections import deque
 from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
@@ -42,6 +41,7 @@ KINDS: dict[type, str] = {
     MemberJoined: "returned",
 }
 """The entry kind for each type of event. A join is only recorded if the member already has a case."""
+_ANNOUNCEMENTS = MemberJoined | MemberUpdated
 
 
 class MemberHistoryEntry(Struct, frozen=True, gc=False):
@@ -60,7 +60,7 @@ class Case:
     __slots__ = ("entries", "forgotten")
 
     def __init__(self) -> None:
-        self.entries: deque[MemberHistoryEntry] = deque()
+        self.entries: list[MemberHistoryEntry] = []  # a deque would take 700 bytes for each member
         self.forgotten = 0
 
     def add(self, entry: MemberHistoryEntry) -> int:
@@ -68,7 +68,7 @@ class Case:
         self.entries.append(entry)
         if len(self.entries) <= MAX_ENTRIES_PER_MEMBER:
             return 1
-        self.entries.popleft()
+        del self.entries[0]
         self.forgotten += 1
         return 0
 
@@ -98,7 +98,7 @@ class MemberHistory:
         for effect in effects:
             if isinstance(effect, MemberEvent) and type(effect) in KINDS:
                 self._add(effect, now)
-            if isinstance(effect, MemberJoined | MemberUpdated):
+            if isinstance(effect, _ANNOUNCEMENTS):
                 self.holds.update(effect.member, now)
             elif isinstance(effect, MemberReaped):
                 self.holds.forget(effect.member.name)

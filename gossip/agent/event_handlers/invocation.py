@@ -8,6 +8,7 @@ from msgspec import Struct
 from gossip.agent.coalesce import MemberChanges
 from gossip.ipc.bodies import Member
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.batches import collect_in_batches
 from gossip.wire.address import unpack_address
 from gossip.wire.serf_messages import UserEvent
 
@@ -32,9 +33,9 @@ def self_variables(name: str, tags: Mapping[str, str]) -> dict[str, str]:
     return variables
 
 
-def about_members(change: MemberChanges) -> Invocation:
+async def about_members(change: MemberChanges) -> Invocation:
     """Return the script input for a member event, such as a join or a leave."""
-    lines = "".join(map(_line, change.members))
+    lines = "".join(await collect_in_batches(map(_line, change.members)))
     return Invocation(change.kind, "", {"SERF_EVENT": change.kind}, lines.encode("utf-8", "surrogateescape"))
 
 

@@ -13,7 +13,7 @@ from contextlib import suppress
 import trio
 
 from gossip.agent.agent import Agent
-from gossip.agent.coalesce import CoalescedEvent, CoalescedEvents
+from gossip.agent.coalesce import CoalescedEvents, MemberChanges
 from gossip.agent.ipc.output import Output
 from gossip.agent.supervise import keep_running
 from gossip.ipc.bodies import LogLine, Record, StreamEvent
@@ -22,6 +22,7 @@ from gossip.ipc.protocol import encode_record
 from gossip.ipc.query_bodies import QueryRecord
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.queries import IncomingQuery
+from gossip.serving.batches import collect_in_batches
 from gossip.serving.log.handlers import LEVELS, LogRing
 from gossip.wire.serf_messages import UserEvent
 
@@ -115,7 +116,9 @@ class EventFeed:
         self._streams[stream] = None
         self._agent.holds.subscriptions.update(name for _, name in stream.wanted.wanted)
         if self._events is None:
-            self._events = CoalescedEvents(self._on_event, self._agent.driver.node.members())
+            self._events = CoalescedEvents(
+                self._on_event, self._on_changes, self._agent.driver.node.members()
+            )
             self._agent.driver.observers.append(self._events.observe)
             self._agent.queries.respondents.append(self._on_query)
             self._nursery.start_soon(keep_running, CoalescedEvents.run, self._events, self._agent.bugs)
@@ -132,11 +135,12 @@ class EventFeed:
             self._agent.driver.observers.remove(self._events.observe)
             self._agent.queries.respondents.remove(self._on_query)
 
-    def _on_event(self, event: CoalescedEvent) -> None:
-        if isinstance(event, UserEvent):
-            self._publish("user", event.name, _user_record(event))
-        else:
-            self._publish(event.kind, "", StreamEvent.about_members(event.kind, event.members))
+    def _on_event(self, event: UserEvent) -> None:
+        self._publish("user", event.name, _user_record(event))
+
+    async def _on_changes(self, changes: MemberChanges) -> None:
+        members = await collect_in_batches(member.to_fields() for member in changes.members)
+        self._publish(changes.kind, "", StreamEvent.from_fields({"Event": changes.kind, "Members": members}))
 
     def _publish(self, kind: str, name: str, record: StreamEvent) -> None:
         for stream in list(self._streams):

@@ -35,6 +35,8 @@ class MemberEventLog:
     def __init__(self) -> None:
         self._log_limiter = LogRateLimiter()
         self._budget = LineBudget()
+        self._template: logging.LogRecord | None = None
+        self._template_at = 0.0
 
     @property
     def withheld(self) -> int:
@@ -90,6 +92,8 @@ class MemberEventLog:
     def report(self, effect: Reported, now: float) -> None:
         """Log one effect."""
         match effect:
+            case _ if isinstance(effect, MemberEvent):  # thousands can come at once
+                self._report_member(effect, now)
             case MessageRejected():
                 self.complain(effect.source, effect.reason, now)
             case NameConflict():
@@ -100,8 +104,6 @@ class MemberEventLog:
                 log.debug("push/pull", extra={"rows": len(effect.nodes), "initiated": effect.initiated})
             case QueueDeep():
                 self._report_queue(effect)
-            case _:
-                self._report_member(effect, now)
 
     def _report_event(self, effect: UserEventReceived, now: float) -> None:
         if not log.isEnabledFor(logging.DEBUG):
@@ -114,8 +116,16 @@ class MemberEventLog:
     def _report_member(self, effect: MemberEvent, now: float) -> None:
         text = _TEXTS[type(effect)]
         self.report_withheld(now)
-        if self._budget.admit(text, effect.member.name):
-            log.info(text, extra=_fields(effect))
+        if not self._budget.admit(text, effect.member.name) or not log.isEnabledFor(logging.INFO):
+            return
+        # Making a record costs as much as formatting it, so the lines of one moment copy the same record.
+        if self._template is None or now != self._template_at:
+            file, line, function, _ = log.findCaller()
+            self._template = log.makeRecord(log.name, logging.INFO, file, line, text, (), None, function)
+            self._template_at = now
+        record = object.__new__(type(self._template))
+        record.__dict__ = {**vars(self._template), "msg": text, **_fields(effect)}
+        log.handle(record)
 
     def _report_queue(self, effect: QueueDeep) -> None:
         """Log that a broadcast queue is long or full. The core checks each queue every 30 s."""

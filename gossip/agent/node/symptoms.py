@@ -182,7 +182,7 @@ class AnnouncedAddresses:
     def observe(self, effects: Sequence[Effect], now: float) -> None:
         """Check the suspicions and failures in a batch of the node's effects."""
         for effect in effects:
-            if not isinstance(effect, MemberSuspected | MemberFailed):
+            if not self._symptoms.elsewhere or not isinstance(effect, MemberSuspected | MemberFailed):
                 continue
             member = effect.member
             source, _ = self._symptoms.elsewhere.get(member.name, (None, 0.0))

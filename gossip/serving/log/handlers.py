@@ -7,13 +7,15 @@ so fields are quoted and one record is always one line.
 
 import json
 import logging
+import re
 import sys
 import time
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
+from functools import cache, lru_cache
+from json.encoder import encode_basestring_ascii
 from types import TracebackType
 from typing import Self, TextIO
 
@@ -37,8 +39,8 @@ MAX_TEXT = 1024
 MAX_TRACEBACK = 8192
 """Maximum characters in a traceback. The outermost frames are dropped first."""
 
-_STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName"}
-_NEED_QUOTES = frozenset(' "=\\')
+_STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName", "_logfmt"}
+_PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")  # printable ASCII without a space, ", = or backslash
 _NAMES = {level: name for name, level in LEVELS.items()}
 _PRIORITIES = {"TRACE": DEBUG, "DEBUG": DEBUG, "INFO": INFO, "WARN": WARNING, "ERR": ERROR}
 
@@ -58,8 +60,9 @@ class Logfmt(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
-        head = f"ts={_timestamp(record)} level={_severity(record)} logger={record.name}"
-        line = f"{head} msg={_quote(_message(record))}{_pairs(record)}"
+        head = f"ts={_timestamp(record)} level={_severity(record.levelno)} logger={record.name}"
+        pairs = record.__dict__["_logfmt"] = _pairs(record)  # `SerfLines` formats the same record next
+        line = f"{head} msg={_quote(_message(record))}{pairs}"
         trace = _traceback(record)
         return f"{line} traceback={_quote(trace)}" if trace else line
 
@@ -71,7 +74,7 @@ class JsonLines(logging.Formatter):
         """Return the record as one line."""
         line: dict[str, object] = {
             "ts": _timestamp(record),
-            "level": _severity(record),
+            "level": _severity(record.levelno),
             "logger": record.name,
             "msg": _message(record),
         }
@@ -87,12 +90,13 @@ class SerfLines(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
-        stamp = time.strftime("%Y/%m/%d %H:%M:%S", time.localtime(record.created))
+        stamp = _format_second("%Y/%m/%d %H:%M:%S", time.localtime, int(record.created))
         component = record.name.removeprefix("gossip.")
         text = _message(record)
         if not text.isprintable():
-            text = json.dumps(text)[1:-1]
-        return f"{stamp} [{level_name(record.levelno)}] {component}: {text}{_pairs(record)}"
+            text = encode_basestring_ascii(text)[1:-1]
+        pairs = record.__dict__.get("_logfmt") or _pairs(record)
+        return f"{stamp} [{level_name(record.levelno)}] {component}: {text}{pairs}"
 
 
 class LogRing(logging.Handler):
@@ -261,8 +265,9 @@ def _log_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
     log.error(unraisable.err_msg or "exception ignored", exc_info=unraisable.exc_value, extra={"in": where})
 
 
-def _severity(record: logging.LogRecord) -> str:
-    name = level_name(record.levelno).lower()
+@cache
+def _severity(levelno: int) -> str:
+    name = level_name(levelno).lower()
     return "error" if name == "err" else name
 
 
@@ -284,20 +289,20 @@ def _traceback(record: logging.LogRecord) -> str:
     return text if len(text) <= MAX_TRACEBACK else f"…{text[-MAX_TRACEBACK:]}"
 
 
-def record_fields(record: logging.LogRecord) -> Iterator[tuple[str, object]]:
-    """Yield the keys and values that were logged with the message of `record`."""
-    return ((key, value) for key, value in record.__dict__.items() if key not in _STANDARD)
+def record_fields(record: logging.LogRecord) -> list[tuple[str, object]]:
+    """Return the keys and values that were logged with the message of `record`."""
+    return [item for item in record.__dict__.items() if item[0] not in _STANDARD]
 
 
 def _pairs(record: logging.LogRecord) -> str:
-    return "".join(f" {key}={_quote(_text(value))}" for key, value in record_fields(record))
-
-
-def _text(value: object) -> str:
-    """Format `value` as text. A duration includes its unit."""
-    if isinstance(value, Seconds):
-        return f"{value:.3f}".rstrip("0").rstrip(".") + "s"
-    return _truncate(str(value))
+    """Format the fields of `record` as logfmt. A duration includes its unit."""
+    pairs = ""
+    for key, value in record_fields(record):
+        if isinstance(value, Seconds):
+            pairs += f" {key}={value:.3f}".rstrip("0").rstrip(".") + "s"
+        else:
+            pairs += f" {key}={_quote(_truncate(str(value)))}"
+    return pairs
 
 
 def _json_value(value: object) -> object:
@@ -313,10 +318,14 @@ def _truncate(text: str) -> str:
 
 def _quote(text: str) -> str:
     """Return `text` unchanged if it is one plain word, otherwise as a JSON string (ASCII, one line)."""
-    plain = text.isascii() and text.isprintable() and _NEED_QUOTES.isdisjoint(text)
-    return text if plain and text else json.dumps(text)
+    return text if _PLAIN_WORD.fullmatch(text) else encode_basestring_ascii(text)
+
+
+@lru_cache(maxsize=2)
+def _format_second(pattern: str, convert: Callable[[int], time.struct_time], second: int) -> str:
+    return time.strftime(pattern, convert(second))
 
 
 def _timestamp(record: logging.LogRecord) -> str:
-    stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
+    stamp = _format_second("%Y-%m-%dT%H:%M:%S", time.gmtime, int(record.created))
     return f"{stamp}.{int(record.msecs):03d}Z"

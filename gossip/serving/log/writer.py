@@ -12,6 +12,7 @@ import os
 import select
 import stat
 import threading
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -26,6 +27,8 @@ CURRENT_OFFSET = -1
 """The offset that makes `pwritev` behave like `write`."""
 CHUNK_BYTES = 64 * 1024
 """Bytes written at once: the capacity of a pipe."""
+BURST_LINES, BURST_PAUSE = 8, 0.05
+"""After writing this many lines at once, the thread lets further lines collect for this many seconds."""
 
 
 class LineWriter:
@@ -43,14 +46,15 @@ class LineWriter:
         self._lines: deque[bytes] = deque()
         self._queued = 0  # bytes, including those being written
         self._unreported = 0
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
         self._closing = False
         self._thread: threading.Thread | None = None
 
     def put(self, line: str) -> None:
         """Write or queue `line`, or drop it if the queue is full or closed; never waits for the reader."""
         data = line.encode("utf-8", "backslashreplace") + b"\n"
-        with self._changed:
+        with self._lock:
             if self._closing or self._queued + len(data) > MAX_QUEUED_BYTES:
                 self._drop(1)
                 return
@@ -65,11 +69,12 @@ class LineWriter:
                 with suppress(RuntimeError):  # the process limit is used up: the next line tries again
                     thread.start()
                     self._thread = thread
-            self._changed.notify_all()
+            if len(self._lines) == 1:  # the thread waits only while there is no line
+                self._changed.notify_all()
 
     def close(self) -> None:
         """Stop accepting lines, and wait at most `FLUSH_TIMEOUT` for the reader to take the queued lines."""
-        with self._changed:
+        with self._lock:
             self._closing = True
             self._changed.notify_all()
         if self._thread is not None:
@@ -80,7 +85,7 @@ class LineWriter:
     def _run(self) -> None:
         while chunk := self._next_chunk():
             is_written = self._write(b"".join(chunk))
-            with self._changed:
+            with self._lock:
                 self._queued -= sum(map(len, chunk))
                 if not is_written:
                     self._drop(len(chunk))
@@ -88,12 +93,14 @@ class LineWriter:
                 lost = self._unreported
             if lost:
                 self._write(self._report(lost).encode() + b"\n")
-                with self._changed:
+                with self._lock:
                     self._unreported -= lost
+            if len(chunk) >= BURST_LINES and self._queued < CHUNK_BYTES and not self._closing:
+                time.sleep(BURST_PAUSE)
 
     def _next_chunk(self) -> list[bytes]:
         """Return the next lines; none if the writer is closed and everything is written."""
-        with self._changed:
+        with self._lock:
             self._changed.wait_for(lambda: self._lines or self._closing)
             chunk: list[bytes] = []
             size = 0

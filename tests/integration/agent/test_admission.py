@@ -24,8 +24,10 @@ from gossip.agent.node.transport import open_transport
 from gossip.wire.address import Address, pack_address
 from gossip.wire.codec import encode
 from gossip.wire.compression import pack_compressed
-from gossip.wire.messages import PROTOCOL_VERSIONS, Ack, Alive, IndirectPing, Ping, Suspect
+from gossip.wire.messages import PROTOCOL_VERSIONS, USER, Ack, Alive, IndirectPing, Ping
 from gossip.wire.packet import seal
+from gossip.wire.serf_codec import encode_serf
+from gossip.wire.serf_messages import Query
 from tests.integration.agent.harness import eventually, running, where
 
 MEMBER = Address("10.0.0.1", 7946)
@@ -243,7 +245,8 @@ async def test_large_datagram_is_handled_in_several_steps(count, turns):
 @pytest.mark.parametrize(
     ("count", "turns"), [(MESSAGES_PER_BATCH, 0), (MESSAGES_PER_BATCH + 1, 1), (100, 12)]
 )
-async def test_messages_that_may_cause_replies_are_handled_in_small_batches(count, turns):
+async def test_messages_that_may_cause_several_replies_are_handled_in_small_batches(count, turns):
     async with running("a", "127.1.28.6") as a:
-        datagram = compound([encode(Suspect(1, f"m{number}", "b")) for number in range(count)])
+        queries = (Query(1, n, pack_address("127.1.28.7"), 1, "b", (), 0, 0, 1, "q") for n in range(count))
+        datagram = compound([USER + encode_serf(query) for query in queries])
         assert len(list(a.driver._receive(datagram, STRANGER) or ())) == turns

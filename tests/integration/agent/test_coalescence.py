@@ -2,6 +2,7 @@
 
 import math
 
+import pytest
 import trio
 
 from gossip.agent.coalesce import (
@@ -117,7 +118,14 @@ def test_known_members_are_not_reported():
 async def test_member_changes_do_not_wait_for_user_events(autojump_clock):
     """As in Serf, where each kind has timers of its own."""
     told = []
-    events = CoalescedEvents(lambda event: told.append((trio.current_time(), event)))
+
+    def note(event):
+        told.append((trio.current_time(), event))
+
+    async def note_changes(changes):
+        note(changes)
+
+    events = CoalescedEvents(note, note_changes)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(events.run)
         start = trio.current_time()
@@ -136,5 +144,6 @@ async def test_member_changes_do_not_wait_for_user_events(autojump_clock):
 
 async def test_uncoalesced_event_is_delivered_immediately(autojump_clock):
     told = []
-    CoalescedEvents(told.append).observe([UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
+    events = CoalescedEvents(told.append, pytest.fail)
+    events.observe([UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
     assert told == [UserEvent(1, "deploy", b"", False)]

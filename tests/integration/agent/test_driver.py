@@ -11,7 +11,7 @@ from gossip.agent.node import outbound_streams
 from gossip.agent.node.transport import open_transport
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf import join as join_module
-from gossip.serf.chunked_merge import ROWS
+from gossip.serf.chunked_merge import ROWS, SMALL_ROWS
 from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeft, MemberSuspected
 from gossip.swim.effects import (
     BroadcastFinished,
@@ -457,7 +457,7 @@ async def test_packets_without_the_key_change_nothing():
         assert statuses(a) == {"a": "alive"}
 
 
-@pytest.mark.parametrize("rows", [ROWS, ROWS + 1, 3 * ROWS])
+@pytest.mark.parametrize("rows", [SMALL_ROWS, SMALL_ROWS + 1, 3 * ROWS])
 async def test_large_state_is_merged_in_several_steps(rows):
     def row(number):
         addr = bytes((127, 1, 200 + number // 250, number % 250))

@@ -5,7 +5,15 @@ from random import Random
 import pytest
 
 from gossip.serf.anti_entropy import read_state
-from gossip.serf.chunked_merge import ENTRIES, ROWS, SMALL_STATE, PushPullChunk, is_small, split_into_chunks
+from gossip.serf.chunked_merge import (
+    ENTRIES,
+    ROWS,
+    SMALL_ROWS,
+    SMALL_STATE,
+    PushPullChunk,
+    is_small,
+    split_into_chunks,
+)
 from gossip.serf.lamport import MAX_JOIN_TIME, MAX_TIME_AHEAD
 from gossip.wire.messages import MemberState, PushPull
 from gossip.wire.serf_codec import encode_serf
@@ -67,7 +75,9 @@ def test_chunk_size_is_bounded():
         assert sum(len(past.events) for past in part.events) < 2 * ENTRIES
 
 
-@pytest.mark.parametrize(("rows", "size", "small"), [(ROWS, 0, 1), (ROWS + 1, 0, 0), (0, SMALL_STATE + 1, 0)])
+@pytest.mark.parametrize(
+    ("rows", "size", "small"), [(SMALL_ROWS, 0, 1), (SMALL_ROWS + 1, 0, 0), (0, SMALL_STATE + 1, 0)]
+)
 def test_only_large_states_are_split(rows, size, small):
     assert is_small(PushPull(False, (row("n1"),) * rows, bytes(size))) is bool(small)
 
