@@ -69,7 +69,7 @@ class Run:
         return [name for name in plan if not finished[name]]
 
     def _compare(self, name: str, trial: Trial, origin: Origin) -> bool:
-        """Run one trial with both programs, store the result, and return whether the trial finished."""
+        """Run one trial with both programs, store the result, and return whether the result is usable."""
         result = TrialResult(name, origin, trial.agents)
         programs = [(name, trial, OURS, result.ours), (name, trial, self._peer, result.peer)]
         try:
@@ -79,9 +79,11 @@ class Run:
             else:
                 finished = [self._collect(*each) for each in programs]
             result.is_complete = all(finished)
+            had_time = time.monotonic() < self._deadline
+            result.lacks_only_serf = self._peer.is_serf and had_time and finished == [True, False]
         finally:
             result.store(self._directory)
-        return result.is_complete
+        return result.is_complete or result.lacks_only_serf
 
     def _collect(
         self, name: str, trial: Trial, contender: Contender, samples: dict[str, list[float]]

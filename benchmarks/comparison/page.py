@@ -39,6 +39,8 @@ def tables(results: Results, peer: str = "Serf") -> str:
         ]
         if rows:
             texts.append(markdown(head, rows))
+    if names := ", ".join(f"`{name}`" for name in results.unfinished_by_serf):
+        texts.append(f"Serf did not finish {names}, so some of its samples are missing.\n")
     return "\n".join(texts)
 
 

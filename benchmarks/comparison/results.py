@@ -15,6 +15,8 @@ from benchmarks.comparison.figures import FIGURES, NEVER
 from gossip.version import build
 
 ROOT = Path(__file__).resolve().parents[2]
+MAX_UNFINISHED_BY_SERF = 3
+"""If Serf does not finish more trials than this, the setup is broken."""
 
 
 class Origin(NamedTuple):
@@ -46,6 +48,8 @@ class TrialResult:
     ours: dict[str, list[float]] = field(default_factory=dict)
     peer: dict[str, list[float]] = field(default_factory=dict)
     is_complete: bool = False
+    lacks_only_serf: bool = False
+    """Whether our programs have finished, but Serf has timed out or failed."""
 
     @classmethod
     def load(cls, directory: Path, name: str) -> Self | None:
@@ -97,13 +101,19 @@ class Results:
         self.rows: dict[str, Row] = {}
         self.incomplete: list[str] = []
         """The names of the trials that failed or did not run."""
+        self.unfinished_by_serf: list[str] = []
+        """The names of the trials that count with the samples that Serf had delivered."""
         self._origins: dict[tuple[str, str], Origin] = {}
         for name in names:
             trial = TrialResult.load(directory, name)
-            if trial is None or not trial.is_complete:
+            if trial is not None and trial.lacks_only_serf:
+                self.unfinished_by_serf.append(name)
+            elif trial is None or not trial.is_complete:
                 self.incomplete.append(name)
             if trial is not None:
                 self._add(trial)
+        if len(self.unfinished_by_serf) > MAX_UNFINISHED_BY_SERF:
+            self.incomplete += self.unfinished_by_serf
 
     @property
     def origin(self) -> str:

@@ -78,10 +78,14 @@ def test_trial_sees_each_change_reach_real_agents_and_haproxy(contender, reloads
 @pytest.mark.system
 @pytest.mark.haproxy
 @pytest.mark.needs("netns", "setpriv", "iptables")
-def test_program_that_fails_does_not_lose_the_samples_of_the_other(tmp_path):
-    assert Run(tmp_path, Contender("false"), minutes=5).measure({"alone": ALONE}) == ["alone"]
+@pytest.mark.parametrize(
+    ("peer", "failed"), [("gossip", ["alone"]), pytest.param("serf", [], marks=pytest.mark.soak)]
+)
+def test_program_that_fails_does_not_lose_the_samples_of_the_other(tmp_path, peer, failed):
+    (tmp_path / peer).symlink_to("/bin/false")
+    assert Run(tmp_path, Contender(str(tmp_path / peer)), minutes=5).measure({"alone": ALONE}) == failed
     results = Results(tmp_path, ["alone"])
-    assert results.incomplete == ["alone"]
+    assert results.incomplete == failed
     assert len(results.rows["start"].ours) == SAMPLES
 
 
@@ -218,6 +222,20 @@ def test_only_a_complete_benchmark_changes_the_docs(tmp_path, published):
         store_crowd(tmp_path / "bench", name, 1.0)
     assert main(["--kept"]) == 0
     assert published
+
+
+@pytest.mark.parametrize(("count", "exit_code"), [(1, 0), (3, 0), (4, 1)])
+def test_few_trials_that_serf_did_not_finish_are_named_and_published(
+    tmp_path, published, capsys, count, exit_code
+):
+    names = list(PLANS["bench"])
+    for name in names[:count]:
+        TrialResult(name, ORIGIN, 1, {"start": [1.0]}, lacks_only_serf=True).store(tmp_path / "bench")
+    for name in names[count:]:
+        store_crowd(tmp_path / "bench", name, 1.0)
+    assert main(["--kept"]) == exit_code
+    assert bool(published) == (exit_code == 0)
+    assert "Serf did not finish `alone`" in capsys.readouterr().out
 
 
 @pytest.mark.system
