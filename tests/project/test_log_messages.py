@@ -82,6 +82,8 @@ def log_calls() -> list[tuple[str, set[str], ast.Call]]:
                     method in LEVELS
                 ):
                     levels = {LEVELS[method]}
+                case ast.Call(func=ast.Attribute(attr="makeRecord"), args=[_, level, _, _, text, *_]):
+                    levels = {CONSTANTS[level.attr]}
                 case _:
                     continue
             found += [(message, levels, call) for message in strings(text, module)]

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from gossip.agent.node.event_log import MemberEventLog
-from gossip.serf.effects import MemberFailed, QueueDeep
+from gossip.serf.effects import MemberFailed, MemberJoined, QueueDeep
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence, ProbeRecord
 from tests.unit.swim.harness import alive
@@ -55,3 +55,17 @@ def test_a_deep_queue_is_a_warning_that_says_whether_broadcasts_were_dropped(eff
     assert (record.levelno, record.message) == (logging.WARNING, message)
     names = ("queue", "depth", "dropped")
     assert {name: value for name, value in vars(record).items() if name in names} == fields
+
+
+def test_lines_of_one_moment_share_their_time_but_not_their_fields(caplog):
+    events = MemberEventLog()
+    with caplog.at_level(logging.INFO, "gossip.agent"):
+        events.report(MemberFailed(MEMBER, Evidence("n2")), 0.0)
+        events.report(MemberJoined(MEMBER), 0.0)
+        events.report(MemberJoined(MEMBER), 1.0)
+        logging.getLogger("gossip.agent").setLevel(logging.WARNING)
+        events.report(MemberJoined(MEMBER), 1.0)
+    failed, joined, later = caplog.records
+    assert (failed.message, joined.message) == ("member failed", "member joined")
+    assert not hasattr(joined, "reporter")
+    assert failed.created == joined.created != later.created

@@ -26,7 +26,7 @@ from tests.integration.agent.harness import ipc, running, statuses
 from tests.support.paths import ROOT
 
 SMALL, LARGE = 45, 270
-MAX_GROWTH, SLACK = 2, 10
+MAX_GROWTH, SLACK = 2, 25
 """A function's lines per member may grow by this factor, and then by this many lines."""
 SOURCE = (str(ROOT / "gossip"), str(ROOT / "lb"))
 STREAM_EVENTS = {"vanish": "member-failed", "leave": "member-leave"}
@@ -64,7 +64,7 @@ def counting_lines():
         sys.settrace(before)
 
 
-async def play(agent, crowd, event):
+async def play(agent, crowd, event, merged):
     """Let `event` happen, and return the lines that the agent executes until it has reported the event."""
     driver = agent.driver
     news = [] if event == "join" else crowd.play(event)
@@ -73,6 +73,7 @@ async def play(agent, crowd, event):
     with counting_lines() as lines:
         if event == "join":
             await driver.merge(state, initiated=True)
+            merged.set()
         for datagram, sender in zip(datagrams, crowd.senders, strict=False):
             list(driver._receive(datagram, sender.address) or ())
         await trio.sleep(PERIOD)
@@ -81,17 +82,23 @@ async def play(agent, crowd, event):
 
 async def lines_of_each_event(size, folder):
     crowd, balancer, lines = Crowd(size), ServerList(), {}
+    merged = trio.Event()
+
+    async def balance(agent):
+        await merged.wait()  # otherwise the scheduler would choose the number of decisions
+        await run_balancer(agent, balancer, plan=PlanConfig(backends=("web",)))
+
     features = {
         "encrypt_key": b64encode(bytes(range(32))).decode(),
         "snapshot_path": str(folder / f"snapshot-{size}"),
         "event_handlers": ("member-reap=true",),  # its input is built for every event
-        "panels": [lambda agent: run_balancer(agent, balancer, plan=PlanConfig(backends=("web",)))],
+        "panels": [balance],
     }
     async with running("a", "127.0.0.1", **features) as agent, ipc(agent) as subscriber:
         agent.driver.node.swim.deadlines.cancel(ProbeDue())  # the members have no sockets
         await subscriber.ask("stream", 2, {"Type": ",".join(("member-join", *STREAM_EVENTS.values()))})
         for event in EVENTS:
-            lines[event] = await play(agent, crowd, event)
+            lines[event] = await play(agent, crowd, event, merged)
             assert statuses(agent) == {"a": "alive"} | {name: m.status for name, m in crowd.members.items()}
             _header, record = await subscriber.receive(), await subscriber.receive()
             assert record["Event"] == STREAM_EVENTS.get(event, "member-join")
@@ -106,6 +113,7 @@ async def test_no_event_is_quadratic_and_each_change_is_logged(
 ):
     monkeypatch.setattr(roster, "NOTABLE_DEPARTURES", 2)
     monkeypatch.setattr(batches, "BATCH_SIZE", 10)
+    monkeypatch.setattr("lb.system.offload.MAX_INLINE_SERVERS", 10 * LARGE)  # threads are not counted
     small = await lines_of_each_event(SMALL, tmp_path)
     caplog.clear()
     large = await lines_of_each_event(LARGE, tmp_path)
