@@ -120,4 +120,6 @@ def test_messages_have_one_style():
 
 def test_a_message_with_documented_keys_is_logged_with_keys():
     with_keys = re.findall(r"^\| `([^`]+)` \| [a-z, ]+ \| \w", PAGE.read_text(), re.MULTILINE)
-    assert [message for message, _, call in log_calls() if message in with_keys and not call.keywords] == []
+    # A record from `makeRecord` gets its keys afterwards, which `test_event_log.py` checks.
+    calls = [(message, call) for message, _, call in log_calls() if call.func.attr != "makeRecord"]
+    assert [message for message, call in calls if message in with_keys and not call.keywords] == []
