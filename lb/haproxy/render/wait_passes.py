@@ -8,23 +8,30 @@ carries the client's address to the second pass. Both passes share one section, 
 - `HAS_WAITED`: the first pass again, with the listener's response.
 """
 
+import re
 from collections.abc import Iterator
-from itertools import pairwise
+from itertools import chain, pairwise
 
 from lb.haproxy.config import wait_for_server
-from lb.haproxy.config.parser import WAIT_NAME
+from lb.haproxy.config.parser import WAIT_NAME, unquoted
 from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
 from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
 from lb.haproxy.render import wait_cookie
+from lb.haproxy.render.traits import affinity_of, has_page_cookie
 from lb.haproxy.render.wait_blockers import rule_that_reads_server
 from lb.haproxy.render.wait_listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
+from lb.policy.traffic.inputs import Affinity
 
 SERVER_ID = 2**31 - 1
 """Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
 _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
+_NEEDS_NO_SERVER = re.compile(
+    r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
+)
+"""Matches the lines with which a request can succeed although no server is UP."""
 
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -43,6 +50,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
+        yield from _reject_without_script(proxy)
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
     yield NO_SERVER_RULE
@@ -76,9 +84,27 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
     words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
     words.append("send-proxy-v2 proxy-v2-options unique-id")  # the ID carries the deadline through a reload
+    # HTTP/1.1 would lose the status of a gRPC call that has no message.
+    servers = (line.words[3:] for line in proxy.section.lines if line.words[0].startswith("server"))
+    options = list(pairwise(map(unquoted, chain(proxy.default_options, *servers))))
     if ("proto", "h2") in pairwise(proxy.default_options):
         words.append("proto h2")
+    elif any(name in ("alpn", "npn", "proto") and "h2" in value.split(",") for name, value in options):
+        words.append("ws h1 proto h2")  # the servers may accept WebSockets only over HTTP/1.1
     return " ".join(words)
+
+
+def _reject_without_script(proxy: Proxy) -> Iterator[str]:
+    """Yield the rule that repeats the script's rejection, which costs five times as much as a served request.
+
+    The rule precedes the operator's rules, so it must spare each request that could get another response.
+    """
+    if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
+        return
+    condition = f"{_WILL_WAIT} {wait_for_server.has_just_rejected(proxy.section.name)} !{{ stopping }}"
+    if affinity_of(proxy) is not Affinity.NONE or has_page_cookie(proxy):
+        condition += f" {wait_for_server.NO_SERVER_DRAINS}"
+    yield f"http-request return status 503 default-errorfiles if {condition}"
 
 
 def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:

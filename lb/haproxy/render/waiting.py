@@ -151,6 +151,7 @@ def _wait_in_backend(proxy: Proxy, milliseconds: int, frontends: Sequence[Proxy]
     """Return the lines for a backend that cannot use the listener, because of the line `blocker`."""
     # An old worker gets no more servers. In HAProxy 2.6, its ``nbsrv`` is 0 even if its servers are UP.
     rule = f"http-request {wait_for_server.BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
+    rule += f" !{wait_for_server.has_just_rejected(proxy.section.name)}"
     limitation = (
         f"because of '{' '.join(blocker.words)}', requests wait only if they arrive while no server is UP, "
         "and fail if HAProxy is reloaded meanwhile"

@@ -409,3 +409,9 @@ async def test_unwritable_record_causes_a_warning(tmp_path: Path, caplog: pytest
     async with supervised(supervisor):
         assert "the next gossip-lb will not stop it" in caplog.text
     assert await supervisor.stop() is not None
+
+
+async def test_alert_about_traffic_is_no_reason_for_an_exit(site: HAProxySite, caplog) -> None:
+    async with site.running(site.content({"a": free_port()})) as supervisor:
+        await eventually_async(lambda: "'web' has no server available" in caplog.text)
+        assert supervisor.last_alert == ""

@@ -2,6 +2,7 @@
 
 import json
 import re
+import ssl
 import subprocess
 import time
 from concurrent.futures import wait
@@ -11,13 +12,17 @@ from http.client import HTTPConnection
 
 import pytest
 import trio
+from h2.connection import H2Connection
+from h2.events import ResponseReceived
 from msgspec.structs import replace
 
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
+from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, has_just_rejected
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.view import ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
+from tests.support.certificates import issue
+from tests.support.real_haproxy import HOST
 from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = pytest.mark.haproxy
@@ -184,8 +189,24 @@ def test_websocket_waits_beyond_the_timeouts_of_client_and_server(generated):
     generated.expect_waiting(1)
 
 
-def test_websocket_works_after_a_wait(generated):
-    generated.start()
+def start_with_tls(site, offered, accepted):
+    """Start a site whose HAProxy offers, and whose application accepts, these protocols with ALPN."""
+    path = site.files.directory / "pem"
+    path.write_bytes(issue("a.example").combined)
+    # With `addr`, the health checks use no TLS.
+    site.start(f"default-server ssl verify none addr {HOST} alpn {offered}")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(path)
+    context.set_alpn_protocols([accepted])
+    site.applications["a"].tls = context
+
+
+@pytest.mark.parametrize("may_use_http2", [False, True])
+def test_websocket_works_after_a_wait(generated, may_use_http2):
+    if may_use_http2:
+        start_with_tls(generated, "h2,http/1.1", "http/1.1")
+    else:
+        generated.start()
     generated.crash()
     client = generated.connect()
     client.sendall(UPGRADE)
@@ -395,6 +416,100 @@ def test_half_of_the_connections_of_a_frontend_may_wait(user_managed, section, l
     eventually(lambda: sum(reply.done() for reply in replies) >= 2)
     user_managed.applications["a"].start()
     assert sorted(reply.result().status for reply in replies) == [200] * 5 + [503] * 2
+
+
+def fill_the_wait(site, count):
+    for _ in range(count):
+        site.connect().sendall(HANGING)
+    eventually(lambda: site.row("FRONTEND", WAIT_NAME)["req_tot"] == str(count))
+
+
+GLOBAL_LIMIT = USER_CONFIG.replace("maxconn 1000", "maxconn 20\n    nbthread 1")
+FRONTEND_LIMIT = GLOBAL_LIMIT.replace("maxconn 20", "maxconn 99").replace("{bind}", "{bind}\n    maxconn 10")
+
+
+@pytest.mark.parametrize("config", [GLOBAL_LIMIT, FRONTEND_LIMIT], ids=["global", "frontend"])
+@pytest.mark.parametrize("lines", [(), RULES[-2:]], ids=["plain", "sticky"])
+def test_request_above_a_limit_is_rejected_without_a_second_connection(user_managed, config, lines):
+    user_managed.start(
+        *lines, 'http-error status 503 content-type text/plain string "soon"', user_config=config
+    )
+    user_managed.crash()
+    fill_the_wait(user_managed, 5)
+
+    def is_rejected_in_the_first_pass():
+        before, reply = user_managed.row(WAIT_NAME)["stot"], user_managed.send().result()
+        assert (reply.status, reply.body) == (503, b"soon")
+        return user_managed.row(WAIT_NAME)["stot"] == before
+
+    eventually(lambda: any(is_rejected_in_the_first_pass() for _ in range(5)))
+    user_managed.ask(f"shutdown sessions server web/{WAIT_NAME}")
+    user_managed.expect_waiting(0)
+    eventually(lambda: wait([user_managed.send()], timeout=0.3).not_done, what="requests wait again")
+
+
+@pytest.mark.parametrize("rule", ["http-request return status 200", "use-server %[str(a)]"])
+def test_limit_spares_a_request_that_need_not_wait(user_managed, rule):
+    user_managed.start(f"{rule} if {{ path /spared }}", user_config=GLOBAL_LIMIT)
+    user_managed.ask("set server web/a state drain")
+    fill_the_wait(user_managed, 5)
+    statuses = [user_managed.send(path=path).result().status for path in ("/", "/spared") * 5]
+    assert statuses == [503, 200] * 5
+
+
+def test_backends_with_similar_names_have_their_own_limits():
+    assert len({has_just_rejected(name) for name in ("a-b", "a_b", "a.b", "a:b", "a_2db")}) == 5
+
+
+def test_abandoned_wait_logs_no_lua_error(generated):
+    generated.start(global_lines=("nbthread 1",))
+    generated.crash()
+
+    def is_abandoned_silently():  # a close at the very moment of a poll can still cause the error
+        before = generated.log.read_text().count("Lua")
+        with generated.connect() as client:
+            client.sendall(HANGING)
+            eventually(lambda: generated.row("BACKEND")["scur"] == "1")
+            generated.ask("show info")
+        eventually(lambda: generated.ask("show sess").count(" proto=") == 1)
+        return generated.log.read_text().count("Lua") == before
+
+    assert sum(is_abandoned_silently() for _ in range(8)) >= 4
+
+
+def test_wait_ends_although_haproxy_interrupts_the_script_at_any_point(generated):
+    generated.start(global_lines=("tune.lua.forced-yield 2",), wait="300ms")
+    generated.crash()
+    assert generated.send().result().status == 503
+
+
+@pytest.mark.parametrize("protocols", ["h2", "'h2,http/1.1'"])
+def test_grpc_status_without_a_message_survives_a_wait(generated, protocols):
+    start_with_tls(generated, protocols, "h2")
+
+    def call():
+        client, connection = generated.connect(), H2Connection()
+        connection.initiate_connection()
+        head = {":method": "POST", ":scheme": "http", ":authority": "a", ":path": "/missing"}
+        connection.send_headers(1, head.items(), end_stream=True)
+        client.sendall(connection.data_to_send())
+        events = (
+            each for data in iter(lambda: client.recv(4096), b"") for each in connection.receive_data(data)
+        )
+        return next(each for each in events if isinstance(each, ResponseReceived))
+
+    response = generated.after_waiting(lambda: generated.pool.submit(call))
+    assert (b"grpc-status", b"5") in response.headers
+    assert response.stream_ended
+
+
+def test_http1_request_waits_for_a_server_that_declines_http2(generated):
+    start_with_tls(generated, "h2,http/1.1", "http/1.1")
+
+    def send():
+        return generated.send("POST", "/one?q", b"order")
+
+    assert generated.after_waiting(send) == send().result()
 
 
 def test_other_requests_of_a_listen_section_do_not_wait(user_managed):

@@ -59,7 +59,7 @@ class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
 
     def handle(self):
-        with suppress(ConnectionError):
+        with suppress(OSError):
             if self.rfile.peek(3).startswith(b"PRI"):
                 self._serve_grpc()
             else:
@@ -80,6 +80,9 @@ class _Handler(BaseHTTPRequestHandler):
                     headers, body = event.headers, b""
                 elif isinstance(event, DataReceived):
                     body += event.data
+                elif isinstance(event, StreamEnded) and (":path", "/missing") in headers:
+                    status = [(":status", "200"), ("grpc-status", "5")]
+                    connection.send_headers(event.stream_id, status, end_stream=True)
                 elif isinstance(event, StreamEnded):
                     connection.send_headers(event.stream_id, [(":status", "200")])
                     connection.send_data(event.stream_id, self._record(dict(headers)[":path"], headers, body))
@@ -116,6 +119,7 @@ class Application:
     def __init__(self):
         self.port = free_port()
         self.requests = []
+        self.tls = None  # the context for the next start
         self._server = None
 
     @property
@@ -125,6 +129,10 @@ class Application:
     def start(self):
         self._server = ThreadingHTTPServer((HOST, self.port), _Handler, bind_and_activate=False)
         self._server.application, self._server.request_queue_size = self, 512
+        if self.tls:
+            self._server.socket = self.tls.wrap_socket(
+                self._server.socket, True, do_handshake_on_connect=False
+            )
         self._server.server_bind()
         self._server.server_activate()
         threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
