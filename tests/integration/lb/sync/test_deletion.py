@@ -1,7 +1,7 @@
 """A removed server stays in maintenance for as long as anything in a real HAProxy refers to it."""
 
 import socket
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 
 import msgspec
@@ -10,6 +10,8 @@ import trio
 
 from lb.demo.web import WebServer
 from lb.haproxy.api import deletion
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.haproxy.api.runtime import RuntimeApi
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.render.renderer import Renderer
@@ -18,8 +20,8 @@ from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired
 from tests.integration.lb.sync.external_changes_harness import command, reloads
 from tests.integration.lb.sync.runtime_update_harness import names, serve, start
-from tests.support.real_haproxy import HOST, Gate, free_port, web_servers
-from tests.support.waiting import Retry, eventually_async
+from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, Gate, free_port, web_servers
+from tests.support.waiting import TIMEOUT, Retry, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -40,12 +42,12 @@ def content(site, servers, *backend_lines, global_lines=()):
 
 
 @asynccontextmanager
-async def request(port, path):
+async def request(port, path, version="1.0"):
     """Send a request, and yield its connection. The connection's buffer holds only a few kB."""
     with trio.socket.socket() as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         await client.connect((HOST, port))
-        await client.send(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+        await client.send(f"GET {path} HTTP/{version}\r\n\r\n".encode())
         yield trio.SocketStream(client)
 
 
@@ -103,6 +105,117 @@ async def test_request_that_waits_for_its_retry_delays_the_deletion(site, nurser
         await wait_until_deleted(site)
 
 
+async def relayed(site, nursery, before_command):
+    """Return a client whose commands reach HAProxy only after `before_command` has returned."""
+
+    async def relay(stream):
+        line = (await read_all(stream)).decode().strip()
+        await before_command(line)
+        await stream.send_all((await CommandSocket(site.sockets.admin, COMMAND_TIMEOUT).ask(line)).encode())
+
+    path, listener = site.directory / "relay", trio.socket.socket(socket.AF_UNIX)
+    await listener.bind(str(path))
+    listener.listen()
+    await nursery.start(trio.serve_listeners, relay, [trio.SocketListener(listener)])
+    return RuntimeApi(CommandSocket(path, TIMEOUT))
+
+
+@pytest.mark.parametrize("step", range(4))
+async def test_request_that_arrives_at_any_step_of_a_deletion_never_has_a_deleted_server(site, nursery, step):
+    sent, config = [], content(site, {"a": free_port()}, *ENDLESS_RETRIES, NEVER_DOWN)
+
+    async def is_handled():
+        view = await site.haproxy.observer.view()
+        return view.servers[A].attempts.retried or view.backends["web"].errors
+
+    async def before_command(line):
+        if len(sent) == step:
+            await clients.enter_async_context(request(site.port, "/a"))
+            await eventually_async(is_handled)
+        sent.append(line)
+        if "del server" in line:
+            assert not (await view_of_a(site)).attempts.started
+
+    async with site.running(config), AsyncExitStack() as clients:
+        await command(site, "disable health web/a")
+        async for attempt in Retry():
+            with attempt:
+                assert not (await view_of_a(site)).check.is_running
+        await command(site, "set server web/a health up")
+        await (await relayed(site, nursery, before_command)).delete([A])
+        assert len(sent) > step
+
+
+async def test_blocked_deletion_lists_many_streams_rarely(site, nursery, monkeypatch):
+    monkeypatch.setattr(deletion, "LISTED_PER_SECOND", 0.001)
+    sent, b = [], ServerName("web", "b")
+
+    async def record(line):
+        sent.append(line)
+
+    config = content(site, {"a": free_port(), "b": free_port()}, *ENDLESS_RETRIES, "option persist")
+    async with site.running(config), request(site.port, "/a"):
+        await wait_for_retry(site)
+        runtime = await relayed(site, nursery, record)
+        for _ in range(10):
+            await runtime.delete([A])
+        assert sent.count(deletion.LIST_STREAMS) <= 2
+        await runtime.delete([A, b])
+        assert await names(site) == {"a"}, "the next server does not wait"
+
+
+async def test_deletion_of_another_server_does_not_restart_the_time_in_maintenance(site, monkeypatch):
+    monkeypatch.setattr(deletion, "MAX_INSPECTED_APPLETS", -1)
+    monkeypatch.setattr(deletion, "MAX_UNVERIFIED_TIME", 0.2)
+    async with site.running(site.content({name: free_port() for name in "ab"})):
+        await site.haproxy.runtime.delete([A])
+        await trio.sleep(0.2)
+        await site.haproxy.runtime.delete([ServerName("web", "b")])
+        await site.haproxy.runtime.delete([A])
+        assert await names(site) == {"b"}
+
+
+async def test_slow_cache_hit_and_peer_do_not_delay_the_deletion(site, nursery):
+    async def respond(stream):
+        await stream.receive_some()
+        head = b"HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 400000\r\n\r\n"
+        await stream.send_all(head + bytes(400_000))
+
+    port, peers = free_port(), free_port()
+    await nursery.start(partial(trio.serve_tcp, respond, port, host=HOST))
+    config = f"""global
+        stats socket {site.sockets.admin} level admin
+        localpeer here
+        {SMALL_SOCKETS}
+    peers all
+        peer here {HOST}:{peers}
+        table clients type ip size 1
+    cache files
+        total-max-size 2
+        max-object-size 500000
+    listen web
+        mode http
+        bind {HOST}:{site.port}
+        http-request cache-use files
+        http-response cache-store files
+        server a {HOST}:{port}
+    """
+    admin = CommandSocket(site.sockets.admin, COMMAND_TIMEOUT)
+    get = partial(request, site.port, "/", "1.1\r\nHost: a\r\nConnection: close")
+    async with site.running(config.strip().encode() + b"\n"):
+        async with get() as first:
+            await read_all(first)
+        async with get() as slow:
+            await slow.receive_some(1)
+            async for attempt in Retry():
+                with attempt:
+                    async with await trio.open_tcp_stream(HOST, peers):
+                        assert "applet=<PEER>" in await admin.ask("show sess all")
+                        await site.haproxy.runtime.delete([A])
+                        assert "a" not in await names(site)
+            assert "applet=<CACHE>" in await admin.ask("show sess all")
+
+
 async def test_finished_response_that_its_client_has_not_read_delays_the_deletion(site, nursery):
     body = b"x" * 200_000
 
@@ -132,14 +245,15 @@ async def test_finished_response_that_its_client_has_not_read_delays_the_deletio
         await wait_until_deleted(site)
 
 
-async def test_paused_scrape_delays_the_deletion(site):
+@pytest.mark.parametrize("path", ["/metrics", "/"])
+async def test_paused_scrape_delays_the_deletion(site, path):
     metrics = serve_metrics(site)
     servers = {"a": free_port()} | {f"s{number}": free_port() for number in range(40)}
     config = content(site, servers, global_lines=[SMALL_SOCKETS])
-    async with site.running(config), request(metrics, "/metrics") as scrape:
+    async with site.running(config), request(metrics, path) as scrape:
         await scrape.receive_some(1)
         await assert_closed_but_not_deleted(site)
-        assert b'server="a"' in await read_all(scrape)
+        assert (b'"web/a"' if path == "/" else b'server="a"') in await read_all(scrape)
         await wait_until_deleted(site)
 
 
