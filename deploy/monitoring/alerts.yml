@@ -13,6 +13,21 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.backend }} fail at {{ $labels.instance }}"
           description: Clients get status 5xx. `gossip status` names the servers that fail.
 
+      - alert: GossipHAProxyFull
+        expr: gossip_lb_maxconn_ratio >= 0.99
+        labels: {severity: critical}
+        annotations:
+          summary: "HAProxy at {{ $labels.instance }} has reached maxconn, and new clients get no response"
+          description: Raise maxconn and HAProxy's file descriptor limit. `gossip-lb status` names the limit.
+
+      - alert: GossipHAProxyNearlyFull
+        expr: gossip_lb_maxconn_ratio >= 0.9
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "HAProxy at {{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxconn"
+          description: Raise maxconn and HAProxy's file descriptor limit. `gossip-lb status` names the limit.
+
       - alert: GossipServersFailing
         expr: gossip_lb_backend_failing_servers > 0 unless gossip_lb_backend_failing == 1
         for: 15s

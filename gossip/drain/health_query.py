@@ -10,6 +10,8 @@ from enum import StrEnum
 from typing import NamedTuple
 
 HEALTH, HOST_HEALTH = "lb-health", "lb-host-health"
+ONLY_BACKENDS = b"backends"
+"""The payload of a `HEALTH` query that wants no other problems."""
 MAX_RESPONSE_BYTES = 800
 """Size of a response. With the load balancer's name, it fits into Serf's limit of 1,024 bytes."""
 

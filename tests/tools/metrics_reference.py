@@ -10,7 +10,14 @@ from gossip.serving.exposition import Family
 from lb.certificates.published import CertificateSet
 from lb.policy.error_rate import ErrorRates
 from lb.status.certificates import certificate_metrics, certificate_report
-from lb.status.metrics import backend_metrics, policy_metrics, release_metrics, server_metrics, sync_metrics
+from lb.status.metrics import (
+    backend_metrics,
+    connection_metric,
+    policy_metrics,
+    release_metrics,
+    server_metrics,
+    sync_metrics,
+)
 from lb.status.recent_changes import ChangeHistory
 from tests.integration.agent.harness import running
 from tests.unit.lb.policy.reconciler_harness import reconciler
@@ -58,6 +65,7 @@ def _of_empty_balancer() -> list[Family]:
         *release_metrics((), (), ()),
         *server_metrics({}, frozenset(), ErrorRates(), 0),
         *policy_metrics(reconciler().snapshot, ChangeHistory()),
+        connection_metric(0),
         *sync_metrics(has_fault=False, drifted=0, swaps=0),
     ]
 

@@ -42,8 +42,8 @@ MAX_PARTIAL_BACKENDS = 16
 
 _BACKENDS_COMMAND = "show stat -1 2 -1"
 _CELL = r"(?:[^,\n]*+,)"
-_ACTIVITY = re.compile(rf"\n(?:Pid: .*|Start_time_sec: .*|{_CELL}{{23}})")
-"""Matches the worker's identity, and the columns of ``show stat`` from ``pxname`` to ``chkdown``.
+_ACTIVITY = re.compile(rf"\n(?:Pid: .*|Start_time_sec: .*|CurrConns: 0|{_CELL}{{23}})")
+"""Matches the worker's identity, a lack of clients, and the columns of ``show stat`` up to ``chkdown``.
 
 These columns change with each request and each change of a server's state, but not with the clock.
 """
@@ -92,6 +92,7 @@ class WorkerObserver:
         listeners: are called with the result of each poll, while some task is waiting in `next_view`.
         error_rates: are updated with each reading.
         hidden: the servers that count as deleted, and that views omit once they have no requests.
+        has_clients: whether the worker had any connection at the last poll.
     """
 
     def __init__(self, socket: CommandSocket) -> None:
@@ -100,6 +101,7 @@ class WorkerObserver:
         self.listeners: list[Callable[[WorkerView], Awaitable[None]]] = []
         self.error_rates = ErrorRates()
         self.hidden: frozenset[ServerName] = frozenset()
+        self.has_clients = False
         self._socket = socket
         self._failure: tuple[float, HAProxyError] | None = None  # the start of the last reading, if it failed
         self._activity: dict[str, int] = {}  # a hash of the activity in the last response to each command
@@ -265,6 +267,7 @@ class WorkerObserver:
         """Send `command`, note any activity, and return the responses to ``show info`` and ``show stat``."""
         response = await self._socket.ask(f"show info;{command}")
         info, _, table = response.partition("\n\n")
+        self.has_clients = "\nCurrConns: 0\n" not in info
         if self._intervals and self._is_urgent():  # every poll is parsed anyway
             self._activity, self._active_at = {}, trio.current_time()
             return info, table

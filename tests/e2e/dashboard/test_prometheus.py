@@ -6,19 +6,20 @@ import json
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from tests.support.load import browsers
+from tests.support.load import HTTP_PORT, browsers
 from tests.support.paths import ROOT
 from tests.support.site import TIMEOUT, Site
 from tests.support.waiting import eventually
@@ -144,3 +145,14 @@ def test_promtool_accepts_the_rules_and_the_configuration():
     for words in (("check", "rules", "alerts.yml"), ("check", "config", "prometheus.yml")):
         done = subprocess.run(["promtool", *words], cwd=MONITORING, capture_output=True, text=True)
         assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_alert_fires_while_haproxy_is_full(prometheus, site, show):
+    balancer = site.balancers[0]
+    balancer.ask_haproxy("set maxconn global 1")
+    with ExitStack() as clients:
+        for _ in range(20):  # each client takes the place of one that has timed out
+            clients.enter_context(socket.create_connection((balancer.address, HTTP_PORT), TIMEOUT))
+        start = time.monotonic()
+        prometheus.wait_for("GossipHAProxyFull", "GossipHAProxyNearlyFull")
+        show(f"GossipHAProxyFull fired after {time.monotonic() - start:.1f} s")

@@ -1,7 +1,8 @@
 """With deploy/keepalived, the floating address is on a load balancer that can serve."""
 
-import shutil
 import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -20,6 +21,10 @@ ADDRESS, ADDRESS6 = "10.99.0.100", "2001:db8::100"
 SETTINGS = """
 [lb.https]
 certificates = "{directory}/certificates"
+[lb.haproxy]
+global_lines = ["maxconn 20"]
+timeout_http_request = "5m"
+timeout_client = "5m"
 [lb.routes]
 "*" = "shop"
 """
@@ -27,18 +32,31 @@ ENOUGH_CHECKS = 16
 """keepalived sends two requests a second, and would move the address within five seconds."""
 
 
-def start_balancer(host, seed):
+@pytest.fixture
+def sockets():
+    """Provide a directory that keepalived's user can read, like /run/haproxy."""
+    with TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)
+        yield directory
+
+
+def start_balancer(host, seed, sockets: str):
     (host.directory / "certificates").mkdir()
     (host.directory / "certificates/shop.pem").write_bytes(issue(SHOP).combined)
     (host.directory / "lb.toml").write_text(SETTINGS.format(directory=host.directory))
-    return host.start_balancer(f"--retry-join {seed.address} --retry-interval 1s")
+    return host.start_balancer(
+        f"--retry-join {seed.address} --retry-interval 1s --admin-socket {sockets}/{host.name}"
+    )
 
 
-def start_keepalived(host, peer) -> None:
+def start_keepalived(host, peer, sockets: str) -> None:
     _, values, _ = blocks(TWO_BALANCERS, "Share a floating address")
     values = values.replace("192.0.2.100", ADDRESS).replace("192.0.2.12", peer.address)
     (host.directory / "site.conf").write_text(values)
-    shutil.copy(ROOT / "deploy/keepalived/keepalived.conf", host.directory)
+    config = (ROOT / "deploy/keepalived/keepalived.conf").read_text()
+    (host.directory / "keepalived.conf").write_text(
+        config.replace("admin.sock", host.name).replace("/run/haproxy", sockets)
+    )
     files = f"-f {host.directory}/keepalived.conf -p {host.directory}/k.pid -r {host.directory}/vrrp.pid"
     host.start("keepalived", f"keepalived --vrrp --dont-fork --log-console --no-syslog {files}")
 
@@ -52,15 +70,15 @@ def status(client, address: str = ADDRESS) -> str:
     return client.sh(f"curl -sSk -m 5 -o /dev/null -w '%{{http_code}}' https://{address}/")
 
 
-def test_address_follows_the_load_balancer_that_can_serve(new_host) -> None:
+def test_address_follows_the_load_balancer_that_can_serve(new_host, sockets) -> None:
     web, balancers = new_host("web-1"), [new_host("lb-1"), new_host("lb-2")]
     (web.directory / "healthz").touch()
     application = web.start("application", f"{sys.executable} -m http.server 8001")
     web.start("agent", f"gossip agent --node web-1 --bind {web.address} --service shop=8001")
-    daemons = {host: start_balancer(host, web) for host in balancers}
+    daemons = {host: start_balancer(host, web, sockets) for host in balancers}
     for host, peer in (balancers, balancers[::-1]):
         eventually(lambda host=host: status(web, host.address) == "200", what=f"{host.name} serves")
-        start_keepalived(host, peer)
+        start_keepalived(host, peer, sockets)
 
     def holders() -> list:
         return [host for host in balancers if has_address(host)]
@@ -82,6 +100,15 @@ def test_address_follows_the_load_balancer_that_can_serve(new_host) -> None:
     eventually(lambda: len(holders()) == 1 and status(web) == "200", what="one host has the address")
     first, second = sorted(balancers, key=has_address, reverse=True)
 
+    fill = f"for _ in {{1..25}}; do exec {{client}}<>/dev/tcp/{first.address}/443; done; exec sleep 300"
+    clients = web.start("clients", f"bash -c '{fill}'")
+    eventually(lambda: "has reached maxconn" in first.log("gossip-lb"))
+    wait_for_checks(second)
+    wait_for_checks(second)
+    assert holders() == [first]
+    clients.kill()
+    wait_for_checks(first)
+
     daemons[first].kill()
     wait_for_checks(first)
     assert holders() == [first]
@@ -89,7 +116,7 @@ def test_address_follows_the_load_balancer_that_can_serve(new_host) -> None:
     first.kill("haproxy")
     moves_to(second)
 
-    first.start_balancer()
+    first.start_balancer(f"--admin-socket {sockets}/{first.name}")
     wait_for_checks(first)
     assert holders() == [second]
 
