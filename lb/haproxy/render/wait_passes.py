@@ -67,7 +67,8 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
     for status in ERRORS:
         yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
-    yield f"http-response set-var(txn.lb_responded) int(1) if {_SECOND_PASS}"
+    # Only a second pass has this variable, which is cheaper to test than `_SECOND_PASS`.
+    yield "http-response set-var(txn.lb_responded) int(1) if { var(txn.lb_wait) -m found }"
     yield from wait_cookie.keep_in_response(proxy)
     yield from _skip_response_rules_in_one_pass(proxy)
 
