@@ -20,7 +20,7 @@ from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
 from gossip.deploy.outcome import Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold
 from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
-from gossip.drain.health_query import HEALTH, Severity, decode_health
+from gossip.drain.health_query import HEALTH, ONLY_BACKENDS, Severity, decode_health
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import UNCHECKED_ID, Hold, Kind, Target, holds_in, labels
 from gossip.drain.protocol import version_of
@@ -159,7 +159,7 @@ async def _wait_for_backends(host: DeployHost, name: str) -> None:
     """
     deadline = host.now() + CONFIRM_TIME
     while host.now() < deadline:
-        responses = await host.query(HEALTH, b"", [name], HEALTH_TIMEOUT)
+        responses = await host.query(HEALTH, ONLY_BACKENDS, [name], HEALTH_TIMEOUT)
         lines = decode_health(responses.get(name, b""))
         if lines and lines[0].severity in (Severity.OK, Severity.WARNING):
             return

@@ -3,6 +3,7 @@
 import errno
 import socket
 import subprocess
+import time
 from functools import partial
 from pathlib import Path
 
@@ -90,6 +91,13 @@ def test_readiness_check_uses_the_address_that_haproxy_listens_on(tmp_path: Path
         ready = [READINESS, tmp_path / "cfg"]
         assert subprocess.run(ready, check=False).returncode == 0
     assert subprocess.run(ready, check=False).returncode != 0
+
+
+@pytest.mark.parametrize(("age", "passes"), [(-600, True), (6, False)])
+def test_readiness_check_does_not_connect_while_haproxy_is_full(tmp_path: Path, age, passes) -> None:
+    (tmp_path / "cfg").write_bytes(config(f"{HOST}:1"))
+    (tmp_path / "admin.sock.full").write_text(f"{int(time.time()) - age}\n")
+    assert (subprocess.run([READINESS, tmp_path / "cfg"], check=False).returncode == 0) is passes
 
 
 def test_non_local_address_fails() -> None:
