@@ -25,6 +25,7 @@ class Host:
     check: str = "UP"
     reported: str | None = None  # a cause that does not come from gossip
 
+    is_disowned: bool = False  # a withdrawn container, whose address goes to the next container
     line: tuple | None = None
     changed_at: float = 0.0
     returned_at: float = -inf
@@ -50,11 +51,15 @@ class Host:
 
     @property
     def is_gone(self):
-        return self.state == "gone" or (self.state == "alive" and self.offer is None)
+        return self.is_disowned or self.state == "gone" or (self.state == "alive" and self.offer is None)
 
     @property
     def is_missing(self):
-        return self.state in ("failed", "unseen")
+        return self.state in ("failed", "unseen") and not self.is_disowned
+
+    @property
+    def may_still_run(self):
+        return self.check not in DOWN and not self.is_disowned
 
     @property
     def has_stopped_with_agent(self):
@@ -77,7 +82,8 @@ class Host:
 
 
 class PolicyModel:
-    def __init__(self, names, *, bystanders, minimum, is_sticky, wait, now):
+    def __init__(self, names, *, bystanders, minimum, is_sticky, wait, has_containers, now):
+        self.has_containers = has_containers
         self.hosts = {name: Host(name, changed_at=now) for name in names}
         self.bystanders, self.minimum, self.is_sticky, self.wait = bystanders, minimum, is_sticky, wait
         self.now, self.last_change, self.due_at = now, -inf, inf
@@ -92,6 +98,7 @@ class PolicyModel:
     def update(self, host, **changes):
         old = copy(host)
         vars(host).update(changes)
+        host.is_disowned = self.has_containers and host.offer is None
         if host.status == "failed":
             self.failed_at[host.name] = self.now
         elif old.status == "unseen" and self.failed_at:
@@ -116,12 +123,13 @@ class PolicyModel:
         has_suspects = any(host.is_suspect for host in wanted if host.line or host.is_offered)
         urgent = [host for host in changing if not (host.is_missing and has_suspects)]
         since = min((-inf if host.is_offered else host.changed_at for host in urgent), default=inf)
-        self.due_at = max(since, self.last_change) + 0.5
+        adds_container = self.has_containers and any(host.line is None for host in urgent)
+        self.due_at = max(since, self.last_change) + (0.1 if adds_container else 0.5)
         if self.now < self.due_at:
             return
         self.last_change, self.due_at = self.now, inf
         for host in changing:
-            if wanted[host] is None and host.state == "failed":
+            if wanted[host] is None and host.is_missing:
                 self.failed_at.pop(host.name, None)
             if wanted[host] and (host.line is None or host.line[0] != wanted[host][0]):
                 host.added_at = self.now
@@ -152,7 +160,7 @@ class PolicyModel:
             may_move = self.new_ports_accept or host.health in DOWN
             return host.line if is_moving and not may_move else host.offer
         if host.is_gone:
-            return host.line if self.shortfall and host.check not in DOWN else None
+            return host.line if self.shortfall and host.may_still_run else None
         if not host.line or host.confirmed_at is None or self.shortfall:
             return host.line
         delay = {"REFUSED": 0, "DOWN": 30, "UNCHECKED": 60}[host.health]
@@ -191,7 +199,7 @@ class PolicyModel:
         ):
             return False
         if host.is_gone:
-            return host.check not in DOWN and self.now >= host.changed_at + min(self.wait / 2, 8)
+            return host.may_still_run and self.now >= host.changed_at + min(self.wait / 2, 8)
         if host.cause == "DEPLOY" and self.configured == [host]:
             return self.now >= host.changed_at + self.wait / 2
         return not (self.wait and host.status == "leaving")

@@ -9,10 +9,12 @@ from gossip.serf import chunked_merge
 from gossip.serf.config import SerfConfig
 from gossip.serf.dedup import RecentTimes
 from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished, QueryReceived, UserEventReceived
+from gossip.serf.events import UserEvents
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.queries import QueryRequest
 from gossip.swim.effects import SendPacket
 from gossip.wire.messages import MemberState, PushPull
+from gossip.wire.query_codec import decode_conflict_response
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import PastEvent, PastEvents, Query, QueryResponse, UserEvent
 from tests.unit.properties.models import BOTH, PROFILES, RARELY, given_choices, model_test, raises_if, step
@@ -279,3 +281,21 @@ def test_restart_without_a_snapshot_skips_the_events_of_the_previous_run(has_see
     rig.merge(remote, row(ME, 4 if listed == "previous run" else 5), initiated=initiated)
     assert "old" not in rig.events()
     assert ("missed" in rig.events()) == (has_seen_event or listed == "this run")
+
+
+@given_choices(20, name=("n2", "unknown", ME), sender=("n1", "n9"))
+def test_member_votes_on_any_name_except_its_own(name, sender):
+    rig = rig_of("n1", "n2", config=LAN)
+    rig.say(Query(5, 7, host(sender), PORT, sender, (), 0, 0, 10**9, "_serf_conflict", name.encode()))
+    votes = [decode_conflict_response(each.payload) for each in rig.sent(QueryResponse)]
+    expected = {"n2": [(host("n2"), PORT)], "unknown": [(b"", 0)], ME: []}[name]
+    assert votes == (expected if sender == "n1" else [])
+    assert not rig.emitted(QueryReceived)
+
+
+@given_choices(20, count=range(3, 8), first=(1, 510))
+def test_push_pull_carries_the_newest_mebibyte_of_events(count, first):
+    events, times = UserEvents(LAN, lambda _: None), list(range(first, first + count))
+    for time in times:
+        events.receive(UserEvent(time, "a", bytes(250_000)))
+    assert sorted(slot.ltime for slot in events.history()) == times[-4:]

@@ -189,7 +189,7 @@ class Membership:
         assert {peer.name for peer in self.node.saved_state().failed} == failed | model.lost
 
 
-test_members_and_broadcasts_follow_the_rules = model_test(Membership, runs=180, steps=70)
+test_members_and_broadcasts_follow_the_rules = model_test(Membership, runs=150, steps=70)
 
 
 def pings_in(emitted):

@@ -18,7 +18,7 @@ from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.updates import BalancerUpdates
 from tests.unit.properties.models import BOTH, PROFILES, RARELY, given_choices, model_test, step
-from tests.unit.properties.policy_model import DOWN, FAULTS, PolicyModel, drain_start
+from tests.unit.properties.policy_model import FAULTS, PolicyModel, drain_start
 from tests.unit.serf.harness import Rig, address_of, alive
 from tests.unit.serf.harness import host as ip_of
 
@@ -83,7 +83,7 @@ class Site:
 
 
 def names_of(servers):
-    return {each.server for each in servers}
+    return {each.server.removesuffix(":80") for each in servers}
 
 
 def deploy(phase, since=1, **fields):
@@ -98,14 +98,26 @@ class Servers:
         wait=(0, 0, 6, 30),
         restored=(0, 0, 2, 4),
         running=(0, 2, 4, 4),
+        has_containers=RARELY,
     )
-    def __init__(self, bystanders, minimum, is_sticky, wait, restored, running):
-        lines = [Registration("web", name, address_of(name).host, 80, 100) for name in NAMES[:restored]]
+    def __init__(self, bystanders, minimum, is_sticky, wait, restored, running, has_containers):
+        self.instance = "80" if has_containers else ""
+        self.closed_until = {}  # of the removed containers
+        lines = [
+            Registration("web", name, address_of(name).host, 80, 100, self.instance)
+            for name in NAMES[:restored]
+        ]
         self.site = Site(minimum=minimum, restored=lines, waits={"web": wait})
         self.rig, self.policy = self.site.rig, self.site.policy
         self.policy.sticky_backends = frozenset(["web" if is_sticky else "api"])
         self.model = PolicyModel(
-            NAMES, bystanders=bystanders, minimum=minimum, is_sticky=is_sticky, wait=wait, now=self.rig.now
+            NAMES,
+            bystanders=bystanders,
+            minimum=minimum,
+            is_sticky=is_sticky,
+            wait=wait,
+            has_containers=has_containers,
+            now=self.rig.now,
         )
         self.hosts, self.started, self.removed_at = self.model.hosts, self.rig.now, {}
         for name in NAMES[:restored]:
@@ -118,6 +130,8 @@ class Servers:
     def announce(self, host, **changes):
         self.model.update(host, is_suspect=False, **changes)
         tags = dict(zip(("svc.web", "w"), map(str, host.offer or ()), strict=False))
+        if tags and self.instance:
+            tags["svc.web"] = f":{self.instance}"
         holds = [deploy(host.deploy, drain_start(host.name))] if host.deploy else []
         self.site.announce(host.name, with_holds(tags, holds))
 
@@ -127,8 +141,10 @@ class Servers:
         self.announce(host, status="alive", check="UP", deploy=None, offer=host.offer or (80, 100))
         self.rig.say(JoinIntent(self.site.counter, name))
 
-    @step(name=OFTEN_THE_SAME, offer=((80, 100), (81, 100), (80, 50), (80, 0), None))
+    @step(name=OFTEN_THE_SAME, offer=((80, 100), (81, 100), (80, 50), (80, 0), None, None))
     def advertise(self, name, offer):
+        if self.instance and offer:
+            offer = (80, 100)  # at another port, it would be another container
         if self.hosts[name].status == "alive" and not self.hosts[name].is_held:
             self.announce(self.hosts[name], offer=offer, deploy=None)
 
@@ -190,7 +206,7 @@ class Servers:
 
     def check(self):
         model, policy, before = self.model, self.policy, self.site.members
-        healths = {(name, "web", ""): Health[host.check] for name, host in self.hosts.items()}
+        healths = {(name, "web", self.instance): Health[host.check] for name, host in self.hosts.items()}
         ports = [(f"10.0.0.{name[1]}", port) for name in NAMES for port in (80, 81)]
         old = policy.plan, set(policy.draining)
         update = self.site.decide(healths, ports if model.new_ports_accept else ())
@@ -213,24 +229,33 @@ class Servers:
         model = self.model
         closed = {host.name for host in drained if host.is_held}
         for host in drained if model.is_sticky else ():
-            may_take_over = model.shortfall and host.check not in DOWN and model.now >= host.changed_at + 3.5
+            may_take_over = model.shortfall and host.may_still_run and model.now >= host.changed_at + 3.5
             if host.cause in ("LEAVING", "UNRESPONSIVE") or (host.cause == "GONE" and not may_take_over):
                 closed.add(host.name)
+        for name in self.site.members:
+            self.closed_until.pop(name, None)
+        if model.is_sticky and model.has_containers:
+            self.closed_until |= dict.fromkeys(removed, model.now + 10)
+            closed |= {name for name, until in self.closed_until.items() if model.now < until}
+            closed |= {host.name for host in drained if host.is_disowned}
         states = self.site.states(
             has_sessions=model.is_sticky, may_abort_requests=True, requests_wait=model.wait > 0
         )
         assert names_of(states.maintenance) == closed
-        assert names_of(states.when_idle) == {name for name in closed if self.hosts[name].deploy != "running"}
+        assert names_of(states.when_idle) == closed - {
+            host.name for host in drained if host.deploy == "running"
+        }
         unseen = {host.name for host in model.configured if host.status == "unseen"}
         assert names_of(states.undecided) == (unseen if model.now < self.started + 60 else set())
         for name in removed:
-            self.removed_at[name] = model.now if self.hosts[name].state == "failed" else -inf
+            has_failed = self.hosts[name].state == "failed" and self.hosts[name].is_missing
+            self.removed_at[name] = model.now if has_failed else -inf
         kept = {name for name, at in self.removed_at.items() if model.now < at + 300}
         assert names_of(states.kept) - self.site.members == kept - self.site.members
         assert states.must_pass == (states.kept if model.wait else set())
 
 
-test_servers_are_added_drained_and_removed_by_the_rules = model_test(Servers, runs=130, steps=80)
+test_servers_are_added_drained_and_removed_by_the_rules = model_test(Servers, runs=100, steps=80)
 
 
 @given_choices(

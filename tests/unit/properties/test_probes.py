@@ -8,7 +8,7 @@ import pytest
 from gossip.swim.awareness import LocalHealth
 from gossip.swim.config import push_pull_delay, suspicion_minimum
 from gossip.swim.detector import PROBE, PingLate, VerdictDue
-from gossip.swim.effects import OpenPushPull, OpenStreamPing
+from gossip.swim.effects import OpenPushPull, OpenStreamPing, PathsChecked
 from gossip.wire.messages import Ack, Alive, Dead, IndirectPing, MemberState, Nack, Ping, Suspect
 from tests.unit.properties.models import BOTH, PROFILES, RARELY, given_choices, model_test, step
 from tests.unit.swim.harness import ME, PORT, UNKNOWN_PEER, Rig, address_of, alive, host
@@ -278,3 +278,17 @@ def test_incarnation_rises_up_to_its_limit_and_can_always_be_refuted(known, exce
     is_refuted = is_accepted and name == ME
     assert rig.member(name).incarnation == (incarnation + is_refuted if is_accepted else before)
     assert rig.node.health.score == is_refuted
+
+
+@given_choices(25, small=BOTH, full=BOTH, stream=BOTH)
+def test_path_check_reports_once_which_pings_were_acked(small, full, stream):
+    rig = rig_with("lan", 1)
+    rig.stop_probing()
+    rig.node.check_paths("n1", rig.now)
+    for (ping, _), is_acked in zip(rig.sent(Ping), (small, full), strict=True):
+        if is_acked:
+            rig.ack(ping)
+    if stream:
+        rig.node.stream_ping_answered(rig.emitted(OpenStreamPing)[0].seq)
+    rig.advance(1)
+    assert rig.emitted(PathsChecked) == [PathsChecked("n1", small, full, stream)]

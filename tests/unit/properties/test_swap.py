@@ -3,8 +3,9 @@
 import errno
 import os
 import stat
-from contextlib import closing, suppress
-from itertools import count
+from contextlib import closing, contextmanager, suppress
+from functools import cache
+from itertools import count, groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -16,9 +17,14 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from gossip.errors import ConfigError
 from gossip.system.atomic_file import overwrite_file, replace_file
 from lb.haproxy.files import history
-from lb.haproxy.files.config_file import ChangedError, ConfigFile, RejectedError
+from lb.haproxy.files.config_file import ChangedError, ConfigFile, RejectedError, hide_from_others
 from lb.haproxy.files.edit_backup import back_up_edit
+from lb.haproxy.files.origin import FileOnDisk
 from lb.haproxy.process.validate import Validator
+from lb.haproxy.render.render_config import RenderConfig
+from lb.haproxy.render.renderer import Renderer
+from lb.policy.plan import PlanConfig, make_plan
+from lb.state_files import directory as directories
 from lb.state_files.directory import SwapError
 from tests.unit.properties.disk import Disk
 from tests.unit.properties.models import BOTH, examples, given_choices, raises_if
@@ -139,8 +145,10 @@ class Swaps(RuleBasedStateMachine):
     def swap(self, fault, at, padding, validates):
         content, mode = b"global # %d\n" % next(self.versions) + b"#" * padding, self.mode()
 
+        may_replace = None if fault is None and not self.unsaved_edit else [self.known]
+
         def swap():
-            assert self.file.swap(content, may_replace=[self.known], should_validate=validates)
+            assert self.file.swap(content, may_replace=may_replace, should_validate=validates)
 
         with raises_if(self.unsaved_edit and not fault, ChangedError):
             if self.attempt(swap, TARGET, content, fault, at):
@@ -224,6 +232,72 @@ def test_fault_at_each_call_in_turn_loses_nothing(case):
             state.teardown()
 
 
+@contextmanager
+def opened_file(validator=VALIDATOR):
+    with TemporaryDirectory() as directory, closing(Disk(Path(directory))) as disk:
+        (disk.path / TARGET).write_bytes(b"old")
+        with closing(ConfigFile(disk.path / TARGET, validator)) as file, disk.watched(lambda _: None):
+            file.open()
+            yield file
+
+
+@needs_linux
+@given_choices(20, can_exchange=BOTH, edited=('"$1"', f'"${{1%/*}}/{TARGET}"', "/dev/null"))
+def test_edit_during_the_validation_stops_the_swap_on_any_file_system(can_exchange, edited):
+    editor = Validator(("sh", "-c", f"printf edit > {edited}", "sh", "{file}"))
+    with opened_file(editor) as file, pytest.MonkeyPatch.context() as patch:
+        if not can_exchange:
+            patch.setattr(directories, "_renameat2", lambda *_: -1)
+        expected = b"edit" if TARGET in edited else b"old"
+        with raises_if(edited != "/dev/null", SwapError):
+            file.swap(b"new", may_replace=[b"old"])
+            expected = b"new"
+        assert file.read() == expected
+
+
+@needs_linux
+@examples(15)
+@given(st.lists(st.sampled_from([b"a", b"b", b"c"]), min_size=4, max_size=9))
+def test_each_edit_has_one_backup_even_if_contents_repeat(edits):
+    with opened_file() as file:
+        paths = [file.back_up(content, "edited") for content in edits]
+        assert [path.read_bytes() for path in paths] == edits
+        assert len(set(paths)) == len(list(groupby(edits)))
+
+
+IS_ROOT = os.geteuid() == 0
+OWNERS = (0, 1, 2) if IS_ROOT else (os.geteuid(),)
+GROUPS = (0, 1, 2) if IS_ROOT else (os.getegid(), *os.getgroups())
+
+
+@needs_linux
+@given_choices(40, owner=OWNERS, group=GROUPS, mode=MODES, has_attributes=BOTH, has_secret=BOTH)
+def test_new_files_have_the_owner_and_permissions_of_the_old_file(
+    owner, group, mode, has_attributes, has_secret
+):
+    def access(path):
+        found, attributes = path.stat(), {name: os.getxattr(path, name) for name in os.listxattr(path)}
+        return found.st_uid, found.st_gid, found.st_mode, attributes
+
+    content = b"user a password b" if has_secret else b"new"
+    with opened_file() as file:
+        file.target.chmod(mode)
+        with suppress(OSError):  # the user namespace may lack the IDs, and the file system the attributes
+            os.chown(file.target, owner, group)
+            if has_attributes:
+                with file.target.open() as old:
+                    hide_from_others(old.fileno(), reader=3)
+                os.setxattr(file.target, "user.note", b"kept")
+        before = access(file.target)
+        file.swap(content, should_validate=False)
+        assert access(file.target) == before
+        backup = file.back_up(content, "edited")
+        file.use_haproxy_user(lambda: file.target.stat().st_uid)
+        file.hide_password()
+        assert access(backup) == access(file.target)
+        assert backup.stat().st_mode == before[2] & ~(stat.S_IRWXO if has_secret else 0)
+
+
 @given_choices(60, size=(1, 0, 9000), failing_call=range(9), mode=MODES, durable=BOTH)
 def test_replaced_state_file_is_wholly_old_or_wholly_new(size, failing_call, mode, durable):
     old, new, calls = b"old", b"n" * size, count()
@@ -271,3 +345,21 @@ def test_history_keeps_the_newest_changes_across_crashes(changes):
                 with Path(directory, history.LOG_NAME).open("ab") as log:
                     log.write(b'{"id": ')
                 stored = history.History(Path(directory))
+
+
+@cache
+def generated(*backends):
+    return Renderer(RenderConfig()).render(make_plan([], PlanConfig(backends=backends)).plan)
+
+
+@given_choices(40, found=("newer", "missing", "empty", "truncated", "edited", "foreign"), is_good_intact=BOTH)
+def test_only_a_damaged_generated_file_is_repaired_and_only_from_an_intact_copy(found, is_good_intact):
+    good = generated("web")
+    damaged = {"missing": None, "empty": b"", "truncated": good[:20], "edited": good + b"# edit\n"}
+    content = (damaged | {"newer": generated("web", "api"), "foreign": b"global\n"})[found]
+    on_disk = FileOnDisk(content, good if is_good_intact else good + b"x")
+    assert on_disk.is_repairable == (found in damaged and is_good_intact)
+    assert on_disk.is_intact == (found == "newer")
+    if is_good_intact:
+        assert on_disk.left == (good if found in damaged else content)
+        assert on_disk.server_source == (None if found == "foreign" else good)

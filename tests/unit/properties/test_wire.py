@@ -10,6 +10,7 @@ from gossip.serf.tags import decode_tags, encode_tags
 from gossip.wire import messages as swim
 from gossip.wire import query_codec as queries
 from gossip.wire import serf_messages as serf
+from gossip.wire.address import pack_mapped_address, unpack_address
 from gossip.wire.anti_replay import ReplayError, ReplayWindow
 from gossip.wire.codec import decode, encode, encode_push_pull, padded_ping
 from gossip.wire.coordinate_codec import Coordinate, decode_coordinate, encode_coordinate
@@ -80,6 +81,9 @@ def test_memberlist_messages_match_the_oracle(
     check(swim.Dead(number, name, other), 5, Incarnation=number, Node=name, From=other)
     check(swim.Nack(number), 11, SeqNo=number)
     assert decode(b"\x04" + pack([number, name, list(addr), port, blob, VERSIONS + b"\1"])) == alive
+    text = unpack_address(addr, port).host
+    assert text == ("10.0.0.1", "10.0.0.2", "fd00::")[ADDRESSES.index(addr)]
+    assert pack_mapped_address(text) == (bytes(10) + b"\xff\xff" + addr)[-16:]
     padded = padded_ping(ping, 1400, bytes)
     assert (len(padded), decode(padded)) == (1400, ping)
 

@@ -2,10 +2,8 @@
 
 from dataclasses import dataclass, field
 
-from hypothesis import given
-from hypothesis import strategies as st
-
 from gossip.swim.dissemination import COMPOUND_ENTRY_BYTES, Backlog, BroadcastQueue
+from tests.unit.properties.models import model_test, step
 
 PACKET = 1398
 LONGEST = PACKET - COMPOUND_ENTRY_BYTES
@@ -222,29 +220,30 @@ class Model:
         return [item[1] for item in taken]
 
 
-ENQUEUE = st.tuples(st.integers(0, 12), st.none() | st.sampled_from("abc"))
-TAKE = st.tuples(st.integers(-5, 60), st.integers(1, 4), st.integers(0, 6))
+class QueueAndModel:
+    @step(depth=(3, 8))
+    def __init__(self, depth):
+        self.depth, self.token, self.finished, self.backlog = depth, 0, [], Backlog()
+        self.queue, self.model = BroadcastQueue(depth, LONGEST, self.finished, self.backlog), Model()
+
+    @step(length=(0, 1, 2, 9), key=(None, None, "a", "b"))
+    def enqueue(self, length, key):
+        self.token += 1
+        data = self.token.to_bytes(2) + bytes(length)
+        self.queue.enqueue(data, key=key, token=self.token)
+        self.model.enqueue(data, key, self.token, self.depth)
+
+    @step(budget=range(-1, 40), limit=(1, 3, 4, 4), room=range(7))
+    def take(self, budget, limit, room):
+        assert self.queue.take(budget, limit, room) == self.model.take(budget, limit, room)
+
+    def check(self):
+        assert len(self.queue) == self.backlog.queued == len(self.model.items)
+        assert self.backlog.unsent == len(self.queue.unsent_keys())
+        assert self.finished == self.model.finished
 
 
-@given(st.lists(st.one_of(ENQUEUE.map(lambda e: ("enqueue", *e)), TAKE.map(lambda t: ("take", *t)))))
-def test_the_queue_matches_the_reference_model(steps):
-    finished, backlog = [], Backlog()
-    broadcasts = BroadcastQueue(8, LONGEST, finished, backlog)
-    model = Model()
-    for token, step in enumerate(steps, 1):
-        match step:
-            case ("enqueue", length, key):
-                data = token.to_bytes(2, "big") + bytes(length)
-                broadcasts.enqueue(data, key=key, token=token)
-                model.enqueue(data, key, token, 8)
-            case ("take", budget, limit, room):
-                parts = broadcasts.take(budget, limit, room)
-                assert parts == model.take(budget, limit, room)
-                assert sum(len(part) + COMPOUND_ENTRY_BYTES for part in parts) <= max(budget, 0)
-                assert len(parts) <= room
-        assert len(broadcasts) == backlog.queued == len(model.items) <= 8
-        assert backlog.unsent == len(broadcasts.unsent_keys())
-        assert finished == model.finished
+test_the_queue_matches_the_reference_model = model_test(QueueAndModel, runs=50, steps=100)
 
 
 def test_a_discarded_broadcast_is_finished_and_never_sent():

@@ -10,6 +10,7 @@ from lb.policy.traffic.judge import Judge
 from lb.policy.view import AttemptCounters, WorkerView
 from tests.unit.lb.queries.harness import Balancer
 from tests.unit.lb.view.views import A, B, row, servers
+from tests.unit.properties.models import BOTH, given_choices
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")
 UNREACHABLE, NO_ROUTE = row("UP 1/2", "L4TOUT"), row("UP 1/2", "L4CON", last_chk="No route to host")
@@ -116,3 +117,25 @@ def test_a_server_that_has_fallen_behind_is_kept_again_only_after_a_long_calm(ca
     peak = [counted(SLOW, 20, 0), counted(SLOW, 20, 20), counted(SLOW, 25, 40)]
     pause = [counted(HEALTHY, 0, 65)] * int(calm)
     assert kept_after(in_http_mode(HEALTHY), *peak, *pause, counted(SLOW, 20, 65)) == kept
+
+
+STATES = {
+    "slow": SLOW,
+    "slow and down": SLOW_DOWN,
+    "unreachable": UNREACHABLE,
+    "healthy": HEALTHY,
+    "refused": REFUSED,
+}
+
+
+@given_choices(80, a=STATES, b=STATES, seconds=(1, 1, 29, 32), waits=BOTH)
+def test_timeouts_alone_never_empty_a_backend(a, b, seconds, waits):
+    if "healthy" in (a, b):
+        kept_states = set()
+    elif {a, b} <= {"slow and down", "refused"}:
+        kept_states = {"slow and down"}
+    else:
+        kept_states = {"slow"} if waits or seconds > 30 else {"slow", "unreachable"}
+    samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(STATES[a], STATES[b])] * seconds]
+    kept = kept_after(*samples, waits=["web"] if waits else ())
+    assert kept == [name for name, state in ((A, a), (B, b)) if state in kept_states]

@@ -20,6 +20,7 @@ from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import Change, State
 from lb.policy.view import AttemptCounters, ServerName, WorkerView
 from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, WEB, Balancer
+from tests.unit.properties.models import given_choices
 
 POLLS_PER_SECOND = 5
 DAY = 86_400
@@ -448,3 +449,19 @@ def test_the_status_stops_calling_a_server_failing_once_its_errors_are_old():
     site = site_that_has_ejected_a()
     assert site.error_rates.failing(site.views, site.now) == {ServerName("web", "a")}
     assert site.error_rates.failing(site.views, site.now + WINDOW) == set()
+
+
+@given_choices(12, fault=("errors", "latency"), then=("repaired", "peers fail", "peers queue"), count=(3, 4))
+def test_ejection_begins_soon_and_lasts_only_while_it_helps(fault, then, count):
+    site = Site(count)
+    site.run(5)
+    setattr(site, fault, {"a": 1 if fault == "errors" else inf})
+    assert site.run(0.4 if fault == "errors" else 4.8) == ""
+    assert site.run(1.2) == "a"
+    site.latency = dict.fromkeys("bcd", 0.3)  # the first delay of a server counts as its usual delay
+    assert site.run(2) == "a"
+    site.errors = dict.fromkeys("abcd", 1) if then == "peers fail" else {}
+    site.latency = dict.fromkeys("abcd", 3) if then == "peers queue" else {}
+    assert site.run(5) == ("a" if then == "repaired" else "")
+    if then == "repaired":
+        assert site.run(3.2) == ""

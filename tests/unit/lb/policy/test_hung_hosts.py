@@ -8,6 +8,7 @@ from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeRe
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import Check, CheckState, ServerName
 from tests.unit.lb.queries.harness import DOWN, UP, Balancer
+from tests.unit.properties.models import given_choices
 
 A, B = ServerName("web", "a"), ServerName("web", "b")
 STALLED = replace(UP, requests=2)
@@ -147,3 +148,24 @@ def test_a_working_server_of_another_backend_is_no_substitute():
     site.wait(10.0)
     site.views[ServerName("api", "b")] = UP
     assert site.run(20) == []
+
+
+CONTRARY_SIGNALS = {
+    "no requests": {"a": UP},
+    "its agent responds": {"suspects": set()},
+    "it responds to a probe": {"unresponsive": set()},
+    "this host hears no member": {"heard_ago": 1.6},
+    "the other server is down": {"b": DOWN},
+    "the other server is stalled": {"b": STALLED},
+}
+
+
+@given_choices(30, contrary=(*[None] * 4, *CONTRARY_SIGNALS), affinity=Affinity)
+def test_server_is_hung_exactly_if_all_signals_agree_and_keeps_sticky_clients_for_a_while(contrary, affinity):
+    site = Site(rules=BackendRules(affinity=affinity), **CONTRARY_SIGNALS.get(contrary, {}))
+    hung = [] if contrary else [A]
+    assert site.run(8) == (hung if affinity is Affinity.NONE else [])
+    assert site.stalled == (hung if affinity is Affinity.SESSION else [])
+    assert site.run(2.2) == hung
+    site.unresponsive = set()
+    assert site.run(1.2) == []
