@@ -28,8 +28,8 @@ NO_SERVER_DRAINS = f"{{ connslots 0:{LISTENER_SLOTS + 1} }}"  # the backup serve
 HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
-_REJECTED_AT = "proc.lb_rejected_"
-_OWN_TEXTS = (BACKEND_ACTION, LIMITS_ACTION, WILL_WAIT_ACTION, HAS_NO_SERVER, _REJECTED_AT)
+NOT_STICKY_ACL = "lb.not_sticky"
+_OWN_TEXTS = (BACKEND_ACTION, LIMITS_ACTION, WILL_WAIT_ACTION, HAS_NO_SERVER, NOT_STICKY_ACL)
 _CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"
 _CONVERSION = (".if version_atleast(3.1.1)", f"{_CONVERSION_KEYWORD} pre-3.1-bug", ".endif")
 """Without this setting, HAProxy warns about every script. Its default value changes no other script."""
@@ -62,7 +62,7 @@ def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
 def has_just_rejected(backend: str) -> str:
     """Return the condition that the script has found `backend` at a limit of waiting in the last 100 ms."""
     escaped = re.sub("[^A-Za-z0-9]", lambda found: f"_{ord(found[0]):x}", backend)  # as in the script
-    return f"{{ date(0,ms),sub({_REJECTED_AT}{escaped}) 0:100 }}"
+    return f"{{ date(0,ms),sub(proc.lb_rejected_{escaped}) 0:100 }}"
 
 
 def global_lines(directory: str, keywords: Container[str]) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, has_just_rejected
+from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.view import ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
@@ -455,6 +456,22 @@ def test_limit_spares_a_request_that_need_not_wait(user_managed, rule):
     fill_the_wait(user_managed, 5)
     statuses = [user_managed.send(path=path).result().status for path in ("/", "/spared") * 5]
     assert statuses == [503, 200] * 5
+
+
+def test_limit_spares_the_files_of_a_page_while_its_server_drains(generated):
+    generated.start(
+        backend={"web": BackendSettings(page_cookie="P")}, global_lines=("maxconn 20", "nbthread 1")
+    )
+    generated.ask("set server web/a state drain")
+    fill_the_wait(generated, 5)
+    statuses = [generated.send(headers={"Cookie": cookie}).result().status for cookie in ("A=b", "P=a") * 5]
+    assert statuses == [503, 200] * 5
+
+    def has_rejected_in_the_first_pass():
+        statuses.extend(generated.send().result().status for _ in range(5))
+        return int(generated.row(WAIT_NAME)["stot"]) < 5 + statuses.count(503)
+
+    eventually(has_rejected_in_the_first_pass)
 
 
 def test_backends_with_similar_names_have_their_own_limits():
