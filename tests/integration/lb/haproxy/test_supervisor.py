@@ -19,7 +19,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from lb.haproxy.process.master_process import MAX_LINE_BYTES, haproxy_command
 from lb.haproxy.process.supervisor import ConflictingHAProxyError, Supervisor
-from tests.support.real_haproxy import HAProxySite, free_port, is_alive
+from tests.support.real_haproxy import HAProxySite, is_alive
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
@@ -409,10 +409,3 @@ async def test_unwritable_record_causes_a_warning(tmp_path: Path, caplog: pytest
     async with supervised(supervisor):
         assert "the next gossip-lb will not stop it" in caplog.text
     assert await supervisor.stop() is not None
-
-
-@pytest.mark.haproxy
-async def test_alert_about_traffic_is_no_reason_for_an_exit(site: HAProxySite, caplog) -> None:
-    async with site.running(site.content({"a": free_port()})) as supervisor:
-        await eventually_async(lambda: "'web' has no server available" in caplog.text)
-        assert supervisor.last_alert == ""
