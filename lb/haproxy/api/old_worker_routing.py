@@ -10,7 +10,8 @@ reads a map. The map is empty until the two workers disagree about a server. It 
     web              balancing    what is outdated in the backend ``web`` (`Outdated`)
     0/slot/web       web-1        a request goes to the server of a random slot,
     1/slot/web       web-2
-    f3a9/cookie/web  web-1        unless its cookie is listed, in which case the rule does not apply
+    f3a9/cookie/web  usable       unless its cookie is usable, in which case the rule does not apply
+    07c2/cookie/web  newer        only the current worker has this server, and the client keeps its cookie
 """
 
 from collections import Counter, defaultdict
@@ -42,7 +43,7 @@ _Pairs = Mapping[ServerName, tuple[ServerView, ServerView]]
 
 
 class Outdated(StrEnum):
-    """What would take an old worker's request to a server that the current worker avoids."""
+    """What an old worker would do differently from the current worker."""
 
     BALANCING = "balancing"
     COOKIES = "cookies"  # only these, so a backend without a cookie keeps its own algorithm
@@ -50,7 +51,10 @@ class Outdated(StrEnum):
 
 def use_server_rule(backend: str, cookie: str = "") -> str:
     """Return the rule of `backend`. `cookie` is the expression for a request's persistence cookie, if any."""
-    return f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})] if {_is_rerouted(backend, cookie)}"
+    rule = f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})]"
+    if not cookie:
+        return f"{rule} if {_is_outdated(backend, f'str {Outdated.BALANCING}')}"
+    return f"{rule} if {_is_outdated(backend)} !{_is_listed(backend, cookie, 'str usable')}"
 
 
 def new_cookie_rule(backend: str, cookie: str, name: str) -> str:
@@ -58,14 +62,16 @@ def new_cookie_rule(backend: str, cookie: str, name: str) -> str:
 
     After ``use-server``, HAProxy inserts a cookie only to replace an old date. So this rule adds such a date.
     """
-    return f"http-request add-header Cookie {name}=-|AAAAB if {_is_rerouted(backend, cookie)}"
+    condition = f"{_is_outdated(backend)} !{_is_listed(backend, cookie)}"
+    return f"http-request add-header Cookie {name}=-|AAAAB if {condition}"
 
 
-def _is_rerouted(backend: str, cookie: str) -> str:
-    is_old, outdated = f"{{ var({SLOTS_VARIABLE}) -m found }}", f"str({backend}),map({MAP})"
-    if not cookie:
-        return f"{is_old} {{ {outdated} -m str {Outdated.BALANCING} }}"
-    return f"{is_old} {{ {outdated} -m found }} !{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m found }}"
+def _is_outdated(backend: str, match: str = "found") -> str:
+    return f"{{ var({SLOTS_VARIABLE}) -m found }} {{ str({backend}),map({MAP}) -m {match} }}"
+
+
+def _is_listed(backend: str, cookie: str, match: str = "found") -> str:
+    return f"{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m {match} }}"
 
 
 def is_use_server_rule(words: Sequence[str]) -> bool:
@@ -82,19 +88,22 @@ def count_slots(old: Servers) -> int:
 def map_entries(old: Servers, current: Servers) -> Iterator[str]:
     """Yield the lines of the map. `old` and `current` are the servers of the two workers."""
     slots = count_slots(old)
+    valid_cookies: dict[str, set[str]] = defaultdict(set)
+    for name, now in current.items():
+        if _is_reachable(now):
+            valid_cookies[name.backend].update(now.cookie.split())
     for backend, pairs in _by_backend(old, current).items():
+        kept = {name.server: before.cookie for name, (before, now) in pairs.items() if _is_reachable(now)}
+        newer = valid_cookies[backend].difference(kept.values())
         if any(_has_left_rotation(*pair) for pair in pairs.values()):
             yield f"{backend} {Outdated.BALANCING}"
-        elif not all(_is_reachable(now) for _, now in pairs.values()):
+        elif newer or len(kept) < len(pairs):
             yield f"{backend} {Outdated.COOKIES}"
         else:
             continue
-        for slot, server in enumerate(_fill_slots(pairs, slots)):
-            yield f"{slot}/slot/{backend} {server}"
-        for name, (before, now) in pairs.items():
-            if _is_reachable(now):
-                cookies = dict.fromkeys((name.server, *before.cookie.split()))
-                yield from (f"{cookie}/cookie/{backend} {name.server}" for cookie in cookies)
+        yield from (f"{slot}/slot/{backend} {name}" for slot, name in enumerate(_fill_slots(pairs, slots)))
+        yield from (f"{cookie}/cookie/{backend} usable" for cookie in {*kept, *kept.values()} if cookie)
+        yield from (f"{cookie}/cookie/{backend} newer" for cookie in newer)
 
 
 def legacy_commands(old: Servers, current: Servers) -> Iterator[str]:

@@ -150,7 +150,7 @@ class TestClients:
     async def test_get_the_cookie_of_their_new_server(self, site, kind):
         use_settings(site, sticky_cookie="ID", wait_for_server="off" if kind == "generated" else "1m")
         if kind == "user-managed":
-            own_file = configuration(site, {}, {}, ["cookie ID insert secure"]).replace(RULE, b"")
+            own_file = configuration(site, {}, {}, ["cookie ID insert indirect secure"]).replace(RULE, b"")
             site.renderer = ManagedBlockRenderer(own_file, ["web"], site.render_config)
         async with web_servers("a", "b") as ports:
             known = {"a": ports["a"]} if kind == "forwarded" else ports
@@ -159,6 +159,17 @@ class TestClients:
                 old_client, new_client = worker.clients.pop(), Client(site)
                 assert await old_client.get(cookie="ID=a") == await new_client.get() == "b"
                 assert old_client.set_cookie == new_client.set_cookie is not None
+
+    async def test_keep_the_cookie_of_a_newer_server(self, site):
+        use_settings(site, sticky_cookie="ID")
+        async with web_servers("a", "b") as ports:
+            old, new = site.content({"a": ports["a"]}), site.content(ports)
+            async with old_worker(site, old, new) as worker:
+                await worker.follow("set server web/b state ready")
+                newer = (await site.haproxy.observer.view()).servers[ServerName("web", "b")]
+                client = worker.clients.pop()
+                assert await client.get(cookie=f"ID={newer.cookie}") == "a"
+                assert client.set_cookie is None
 
     async def test_lose_the_cookie_of_a_server_whose_drain_began_before_the_reload(self, site):
         lines = {"a": "cookie a weight 0", "b": "cookie b"}

@@ -82,6 +82,22 @@ async def test_connection_that_is_busy_during_a_move_gets_no_further_request(sit
             assert (table.worker != first_worker) == table.reuses_moved_connections
 
 
+async def test_old_worker_avoids_a_busy_server_that_has_moved(site: HAProxySite) -> None:
+    gate = Gate()
+    async with web_servers("old", "b", "new", gate=gate) as ports:
+        first, moved = (site.content({"a": ports[name], "b": ports["b"]}) for name in ("old", "new"))
+        async with site.running(first), applying(site) as applier, trio.open_nursery() as nursery:
+            await start(site, applier, first)
+            for _ in range(2):
+                nursery.start_soon(Client(site).get)
+            await eventually_async(lambda: gate.requests == 2)
+            applier.want(desired(moved, "a moved"))
+            await runs(site, moved)
+            if (await site.haproxy.runtime.table()).reuses_moved_connections:
+                await eventually_async(partial(_steers, site, "b"))
+            gate.open()
+
+
 async def test_a_server_that_serves_before_any_file_has_it_is_not_added_anew(site: HAProxySite) -> None:
     """As after a crash between commands and record; a new server would be DOWN until its checks pass."""
 

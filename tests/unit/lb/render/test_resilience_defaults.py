@@ -222,6 +222,18 @@ def test_slow_start_needs_two_checks_unless_the_operator_has_chosen(own: str, ri
     assert ("rise 2" in " ".join(protection(line).lines)) == bool(rise)
 
 
+@pytest.mark.parametrize(
+    ("lines", "is_added"),
+    [
+        (["cookie ID insert indirect"], True),
+        (["cookie ID insert"], False),
+        (["cookie ID insert indirect", "use_backend other if TRUE"], False),
+    ],
+)
+def test_old_worker_adds_no_cookie_that_an_application_would_see(lines, is_added) -> None:
+    assert ("add-header Cookie" in " ".join(protection(*lines).rules)) == is_added
+
+
 def test_cookie_name_that_would_end_an_expression_stays_out_of_the_rule() -> None:
     assert "req.cook(ID)" in " ".join(protection("cookie ID insert").lines)
     assert "req.cook" not in " ".join(protection("cookie a),b insert").lines)
