@@ -39,16 +39,16 @@ def words_of(content: bytes, keyword: str) -> set[tuple[str, ...]]:
     }
 
 
-def debian_file() -> bytes:
+def debian_file() -> Path:
     """Return the haproxy.cfg of Debian's package, whether that package is unpacked or installed."""
     unpacked, installed = PEERS / "etc/haproxy/haproxy.cfg", Path("/etc/haproxy/haproxy.cfg")
     if unpacked.exists():
-        return unpacked.read_bytes()
+        return unpacked
     with suppress(OSError):
         content = installed.read_bytes()
         is_unedited = f"{installed} {md5(content).hexdigest()}".encode() in DPKG_STATUS.read_bytes()
         if is_unedited:
-            return content
+            return installed
     pytest.skip(
         "NO UNEDITED haproxy.cfg OF DEBIAN: run apt-get download haproxy && dpkg-deb -x haproxy_*.deb .peers"
     )
@@ -56,7 +56,7 @@ def debian_file() -> bytes:
 
 @pytest.mark.haproxy
 def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: Path) -> None:
-    original = debian_file()
+    original = debian_file().read_bytes()
     adoption = import_settings(original, SOCKET)
     assert [loss.what.split()[0] for loss in adoption.lost] == ["stats", "daemon"]
     content = render(adoption)
@@ -70,8 +70,8 @@ def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: P
     assert ("log", "stdout", "format", "raw", "local0", "notice") not in words_of(content, "global")
     assert ("timeout", "client", "50000ms") in words_of(content, "defaults")
     path = tmp_path / "haproxy.cfg"
-    # The package is only unpacked, so its user and its error pages are not installed.
-    local = {SOCKET: f"{tmp_path}/a.sock", "/etc/haproxy": f"{PEERS}/etc/haproxy"}
+    # If the package is only unpacked, its user and its error pages are not installed.
+    local = {SOCKET: f"{tmp_path}/a.sock", "/etc/haproxy": str(debian_file().parent)}
     for old, new in (local | {"user haproxy": "user nobody", "group haproxy": "group nogroup"}).items():
         content = content.replace(old.encode(), new.encode())
     path.write_bytes(content)
