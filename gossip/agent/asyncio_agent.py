@@ -12,9 +12,10 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import trio
+from outcome import Outcome
 
 from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
@@ -23,9 +24,6 @@ from gossip.agent.service import open_agent, ungrouped_errors
 from gossip.errors import StartError
 from gossip.public_values import QUERY_TIMEOUT
 from gossip.serf.members import SerfMember
-
-if TYPE_CHECKING:
-    from outcome import Outcome
 
 T = TypeVar("T")
 

@@ -1,13 +1,11 @@
 """Formats the steps of a recording or of its replay, with the same timestamps as the agent's log."""
 
-from __future__ import annotations
-
 import reprlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import click
 
@@ -19,13 +17,10 @@ from gossip.recording.events import apply_events
 from gossip.recording.framing import RecordingError, as_recording_error
 from gossip.recording.inputs import EFFECTS, NEXT_DEADLINE, VERBS, RecordedCall
 from gossip.recording.recording import Recording, decode_recording, read_recording
-from gossip.serf.effects import MemberEvent
+from gossip.serf.effects import Effect, MemberEvent
+from gossip.serf.members import SerfMember
 from gossip.text.escape import one_line, printable
 from gossip.wire.codec import decode
-
-if TYPE_CHECKING:
-    from gossip.serf.effects import Effect
-    from gossip.serf.members import SerfMember
 
 INDENT = 30
 INTERNAL_CALLS = (VERBS[EFFECTS], VERBS[NEXT_DEADLINE])

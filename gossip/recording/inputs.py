@@ -17,10 +17,7 @@ push/pull is a list whose fields are in the order of `PEER_ROW`.
 New methods, arguments and fields may be added, but existing ones must never be changed or reordered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from msgspec import Struct, convert
 from msgspec.structs import astuple
@@ -28,11 +25,9 @@ from msgspec.structs import astuple
 from gossip.recording.events import read_event
 from gossip.recording.framing import RecordingError, plain_values, unpack_rows
 from gossip.serf.chunked_merge import PushPullChunk
+from gossip.serf.effects import Effect
 from gossip.wire.messages import PushPull
 from gossip.wire.serf_codec import encode_serf
-
-if TYPE_CHECKING:
-    from gossip.serf.effects import Effect
 
 VERBS = (
     "receive_packet",

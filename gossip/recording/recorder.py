@@ -10,10 +10,9 @@ filled up, a recording always covers at least one full window.
 `gossip.recording.replay` replays the result.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from inspect import signature
-from typing import TYPE_CHECKING, cast
+from typing import cast
 from zlib import crc32
 
 from msgspec import Struct
@@ -31,16 +30,11 @@ from gossip.recording.inputs import (
 )
 from gossip.recording.redaction import HIDDEN, USER, redacted, redacted_query
 from gossip.recording.state_codec import dump_state
-from gossip.serf.effects import PushPullReceived, QueryAnswered, QueryReceived
+from gossip.serf.effects import Effect, MemberEvent, PushPullReceived, QueryAnswered, QueryReceived
+from gossip.serf.node import SerfNode
 from gossip.swim.effects import MessageRejected, SendPacket
 from gossip.version import build
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from gossip.serf.effects import Effect, MemberEvent
-    from gossip.serf.node import SerfNode
-    from gossip.wire.address import Address
+from gossip.wire.address import Address
 
 _NEXT_DEADLINE_ROW = pack_row((NEXT_DEADLINE,))
 

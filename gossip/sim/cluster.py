@@ -9,18 +9,19 @@ A run is fully determined by its seed. The cluster has one random generator for 
 packet loss), and every start of an agent gets a separate generator.
 """
 
-from __future__ import annotations
-
 import gc
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from gossip.errors import LocalProtocolError
+from gossip.serf.config import SerfConfig
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import LocalMember, SerfNode
 from gossip.serf.saved_state import FIRST_START
+from gossip.sim.codec import WireCodec
 from gossip.sim.cpu import Machine, Processor
 from gossip.sim.driver import Driver
 from gossip.sim.host import Host, PauseMode, StopReason
@@ -30,12 +31,6 @@ from gossip.sim.trace import Trace
 from gossip.swim.incarnation import first_incarnation
 from gossip.wire.address import Address, pack_address, unpack_address
 from gossip.wire.messages import Alive, PushPull
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-
-    from gossip.serf.config import SerfConfig
-    from gossip.sim.codec import WireCodec
 
 PORT = 7946
 RETRY_INTERVAL = 30.0

@@ -8,22 +8,15 @@ stream is encoded, split into chunks and read incrementally. Nonces and chunk si
 random generator, so the rest of the run draws the same random numbers with and without wire encoding.
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from random import Random
-from typing import TYPE_CHECKING
 
 from gossip.errors import RemoteProtocolError
 from gossip.wire.codec import encode, encode_push_pull
 from gossip.wire.keyring import NONCE_BYTES, Keyring
-from gossip.wire.messages import PushPull
+from gossip.wire.messages import Ack, Ping, PushPull, StreamMessage
 from gossip.wire.packet import seal, unseal
 from gossip.wire.stream import StreamReader, seal_stream
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.wire.messages import Ack, Ping, StreamMessage
 
 KEY_BYTES = 16
 MAX_CHUNK_BYTES = 4096

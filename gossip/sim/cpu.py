@@ -8,20 +8,15 @@ Each turn has a fixed cost in addition to the cost of the work, because a real p
 caches. While all cores are busy, agents wait in the queue and their timers fire late.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from gossip.sim.host import MAX_BACKLOG, Host, PauseMode
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.sim.schedule import Action, Schedule
+from gossip.sim.schedule import Action, Schedule
 
 BATCH = 64
 """Maximum number of datagrams that an agent handles before it runs its timers, as in the real agent."""

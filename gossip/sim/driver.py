@@ -14,32 +14,25 @@ Scheduled events cannot be cancelled. A callback therefore carries the value tha
 scheduled, and does nothing if the agent has restarted since.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.serf.effects import ContactSeed, LeaveAnnounced, LeaveFinished, ResolveSeeds
+from gossip.serf.effects import ContactSeed, Effect, LeaveAnnounced, LeaveFinished, ResolveSeeds
+from gossip.serf.node import SerfNode
+from gossip.sim.codec import WireCodec
+from gossip.sim.cpu import Processor
 from gossip.sim.host import MAX_BACKLOG, Host, PauseMode, StopReason
+from gossip.sim.network import Network
+from gossip.sim.observer import Observer
+from gossip.sim.schedule import Schedule
 from gossip.sim.streams import SimulatedStreams
+from gossip.sim.trace import Trace
 from gossip.swim.effects import OpenPushPull, OpenStreamPing, SendPacket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.node import SerfNode
-    from gossip.sim.codec import WireCodec
-    from gossip.sim.cpu import Processor
-    from gossip.sim.network import Network
-    from gossip.sim.observer import Observer
-    from gossip.sim.schedule import Schedule
-    from gossip.sim.trace import Trace
-    from gossip.wire.address import Address
-    from gossip.wire.messages import PushPull
+from gossip.wire.address import Address
+from gossip.wire.messages import PushPull
 
 DATAGRAM_OVERHEAD_BYTES = 28
 """Combined size of the IP and UDP headers."""

@@ -1,9 +1,8 @@
 """Executes the actions of a scenario on a cluster, and ends each fault when its duration is over."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, assert_never
+from typing import assert_never
 
 from gossip.sim.actions import (
     AnyAction,
@@ -27,17 +26,11 @@ from gossip.sim.actions import (
     Slow,
     StepWallClock,
 )
-from gossip.sim.cluster import NO_HOST
-from gossip.sim.host import PauseMode
+from gossip.sim.cluster import NO_HOST, Cluster
+from gossip.sim.host import Host, PauseMode
 from gossip.sim.lost_address import watch_address
 from gossip.sim.network import Conditions, NetworkFault
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from gossip.sim.scenario import Scenario
+from gossip.sim.scenario import Scenario
 
 BLOCKED = Conditions(loss=1.0)
 

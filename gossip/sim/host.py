@@ -4,22 +4,16 @@ A `Host` keeps its name and number while its agent stops and restarts. `Host.nod
 down. An agent that restarts at another address gets a new `Host`, as it would get a new container.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import TYPE_CHECKING
+from random import Random
 
+from gossip.serf.node import SerfNode
 from gossip.serf.saved_state import FIRST_START, SavedState
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from random import Random
-
-    from gossip.serf.node import SerfNode
-    from gossip.sim.schedule import Action
-    from gossip.wire.address import Address
+from gossip.sim.schedule import Action
+from gossip.wire.address import Address
 
 MAX_INBOX = 4096
 """Maximum number of messages queued for a paused agent. The rest are dropped, as by a full socket buffer."""

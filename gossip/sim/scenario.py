@@ -8,10 +8,9 @@ A run has two phases, as in TigerBeetle's VOPR simulator:
    cluster.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Annotated, Literal
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Annotated, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -26,9 +25,6 @@ from gossip.swim.config import SwimConfig
 from gossip.system.safe_read import parse_toml
 from gossip.text.toml_writer import toml_text
 from gossip.wire.keyring import OVERHEAD
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
 
 MAX_NODES = 4096
 """Maximum number of nodes in a scenario. All nodes and their member tables must fit into one process."""

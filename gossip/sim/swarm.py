@@ -3,10 +3,8 @@
 The seed determines the cluster size, the timing profile, the network, and the faults with their times.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING
 
 from gossip.errors import ConfigError
 from gossip.sim.actions import (
@@ -30,9 +28,6 @@ from gossip.sim.actions import (
 from gossip.sim.cpu import Machine
 from gossip.sim.network import Burst, Conditions, Latency, Shape
 from gossip.sim.scenario import MAX_NODES, Profile, Scenario
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 MIN_NODES = 3
 DEFAULT_MAX_NODES = 64

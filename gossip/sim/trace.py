@@ -10,20 +10,15 @@ The hash does not cover the bytes of packets. A run with wire encoding therefore
 without it, unless packet sizes matter because a link limits the bandwidth or the datagram size.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import lru_cache
 from hashlib import blake2b
 from struct import Struct as Layout
-from typing import TYPE_CHECKING
 
 import msgspec
 
+from gossip.serf.effects import Effect
 from gossip.serf.members import SerfMember
-
-if TYPE_CHECKING:
-    from gossip.serf.effects import Effect
 
 TAIL_ENTRIES = 200
 """Number of recent entries kept for a failure report. The complete trace is only kept on request."""

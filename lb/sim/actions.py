@@ -9,30 +9,20 @@ A container is published on a port of its host. The container engine gives a fre
 whichever service that container runs.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
+from gossip.serf.effects import Effect
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE
-from gossip.sim.cluster import NO_HOST
-from gossip.sim.host import PauseMode
+from gossip.sim.cluster import NO_HOST, Cluster
+from gossip.sim.host import Host, PauseMode
+from gossip.wire.address import Address
+from lb.sim.balancer import SimulatedBalancer
 from lb.sim.leave import SimulatedLeave
 from lb.sim.roles import POOL, POOLS, UNLABELLED
-from lb.sim.servers import Release
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from gossip.wire.address import Address
-    from lb.sim.balancer import SimulatedBalancer
-    from lb.sim.servers import Servers
+from lb.sim.servers import Release, Servers
 
 Script = Iterator[float | str]
 """A running command. It yields a number of seconds to wait, or the name of a host whose agent must stop."""

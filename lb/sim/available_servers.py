@@ -13,24 +13,18 @@ After a crash, the servers that were out of rotation get `FAILOVER_TIME` to take
 no such allowance, because it must wait for a successor. What the load balancer has told the agent is ignored.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Mapping
 from enum import Enum
 from math import inf
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.protocol import QUERY_TIMEOUT
 from lb.queries.open_queries import MARGIN
+from lb.sim.servers import Departure, ServerProcess, SocketAddress
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from lb.sim.servers import Departure, ServerProcess, SocketAddress
-
-    Found = Mapping[SocketAddress, tuple[ServerProcess, "Expectation"]]
+Found = Mapping[SocketAddress, tuple[ServerProcess, "Expectation"]]
 
 NEVER = inf
 ARRIVAL_TIME = 2.0

@@ -1,24 +1,18 @@
 """The clients of one simulated HAProxy. They send a steady stream of requests to each backend."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING
 
 from gossip.sim.errors import InvariantViolationError
+from gossip.sim.schedule import Schedule
+from lb.policy.plan import ServerKey
 from lb.sim.availability import AVAILABILITY, was_avoidable
+from lb.sim.available_servers import AvailableServers
 from lb.sim.haproxy import ABANDONED, NO_RESPONSE, WRONG, SimulatedRequest
 from lb.sim.roles import Cookie
 from lb.sim.routing import RIGHT_SERVICE
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from gossip.sim.schedule import Schedule
-    from lb.policy.plan import ServerKey
-    from lb.sim.available_servers import AvailableServers
 
 REQUEST_INTERVAL = 0.1
 """Seconds between two requests to a backend, on average."""

@@ -1,9 +1,6 @@
 """Generates a random scenario from a seed: overlapping runs of ``gossip deploy``, bad releases and faults."""
 
-from __future__ import annotations
-
 from random import Random
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -12,7 +9,7 @@ from gossip.drain.holds import Phase
 from gossip.drain.protocol import TAG, VERSION
 from gossip.drain.turns import DEFAULT_MAX_UNAVAILABLE, deploy_limit
 from gossip.serf.tags import SERVICE
-from gossip.sim.actions import Link, OperatorCommand, Partition
+from gossip.sim.actions import AnyAction, Link, OperatorCommand, Partition
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
@@ -30,9 +27,6 @@ from lb.sim.roles import (
     is_balancer,
 )
 from lb.sim.servers import Release
-
-if TYPE_CHECKING:
-    from gossip.sim.actions import AnyAction
 
 DEPLOY_SEED_INTERVAL = 3
 """One in so many seeds is a deploy scenario."""

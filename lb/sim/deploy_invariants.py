@@ -8,31 +8,23 @@ healthy. `lb.sim.availability` excuses every server that a deploy has left drain
 only if its release is bad, or if its deploy was killed or interrupted, so that nobody knows what it runs.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, NoReturn
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
 
-from gossip.deploy.outcome import Result
+from gossip.deploy.outcome import DeployOutcome, Result
 from gossip.drain.holds import RELEASE_SEPARATOR, holds_in
 from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.host import PauseMode
+from gossip.sim.host import Host, PauseMode
+from lb.policy.plan import Server
 from lb.queries.backend_hosts import ABSENT_TIME
-from lb.sim.balancer import PLAN
+from lb.sim.balancer import PLAN, SimulatedBalancer
+from lb.sim.deploy_host import SimulatedDeploy, Site
 from lb.sim.roles import BACKEND, POOL, POOLS
 from lb.sim.servers import Release
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from gossip.deploy.outcome import DeployOutcome
-    from gossip.sim.host import Host
-    from lb.policy.plan import Server
-    from lb.sim.balancer import SimulatedBalancer
-    from lb.sim.deploy_host import SimulatedDeploy, Site
 
 NO_REQUEST = "no request reaches a service while its deploy's command runs, unless the deploy has warned"
 FRESH_CHECK = (

@@ -3,38 +3,29 @@
 `docs/design/simulator.md` lists the commands. `lb.sim.deploy_host` simulates each deploy's process.
 """
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Mapping, Sequence
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
 
 from gossip.deploy.cancel import cancel
 from gossip.deploy.deploy import deploy as run_deploy
-from gossip.deploy.outcome import Options, RolloutError
+from gossip.deploy.host import DeployHost
+from gossip.deploy.outcome import DeployOutcome, Options, RolloutError
 from gossip.deploy.ready import ready
 from gossip.drain.hold_query import Replacement
 from gossip.drain.holds import Phase, Target
 from gossip.drain.releases import deploy_id
-from gossip.sim.cluster import NO_HOST
+from gossip.serf.effects import Effect
+from gossip.sim.cluster import NO_HOST, Cluster
 from gossip.sim.executor import BLOCKED
+from gossip.sim.host import Host
 from gossip.sim.network import NetworkFault
+from lb.sim.balancer import SimulatedBalancer
 from lb.sim.deploy_host import DeployCommand, SimulatedDeploy, Site
 from lb.sim.deploy_invariants import DeployCheck, RecoveryCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
-from lb.sim.servers import Release
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from gossip.deploy.host import DeployHost
-    from gossip.deploy.outcome import DeployOutcome
-    from gossip.serf.effects import Effect
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from lb.sim.balancer import SimulatedBalancer
-    from lb.sim.servers import Servers
+from lb.sim.servers import Release, Servers
 
 STEP_TIMEOUT = 15.0
 """The ``--drain-timeout`` and ``--up-timeout`` of a deploy.

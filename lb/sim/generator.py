@@ -1,20 +1,14 @@
 """Generates a random scenario from a seed: a small site with deploys, operator commands and faults."""
 
-from __future__ import annotations
-
 from random import Random
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gossip.sim.actions import Link, OperatorCommand, Partition, PauseAgent
+from gossip.sim.actions import AnyAction, Link, OperatorCommand, Partition, PauseAgent
 from gossip.sim.network import Conditions
 from gossip.sim.scenario import Scenario
 from gossip.sim.swarm import check_size
 from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, CONTAINER_POOLS, POOL, POOLS, UNLABELLED
-
-if TYPE_CHECKING:
-    from gossip.sim.actions import AnyAction
 
 LAST_STEP_AT = 60.0
 """The latest time for a step, in seconds."""

@@ -19,26 +19,21 @@ marks a server DOWN. A request that has waited is not retried once a server has 
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from random import Random
 
 from msgspec import Struct
 
+from gossip.sim.schedule import Schedule
+from lb.policy.health import Health
 from lb.policy.holds import WantedStates
+from lb.policy.plan import Plan, Server, ServerKey
 from lb.policy.view import CheckState, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
-from lb.sim.servers import ConnectFailure, Outcome, ServerProcess
+from lb.sim.servers import ConnectFailure, Outcome, ServerProcess, SocketAddress
 from lb.sim.waiting import WaitingRoom
 from lb.sim.worker_server import DOWNINTER, FASTINTER, WorkerServer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping
-    from random import Random
-
-    from gossip.sim.schedule import Schedule
-    from lb.policy.health import Health
-    from lb.policy.plan import Plan, Server, ServerKey
-    from lb.sim.servers import SocketAddress
 
 CHECK_TIMEOUT = 2.0
 TCP_RETRY = 1.0

@@ -1,22 +1,14 @@
 """One simulated agent's tags and the deploys connected to it. Runs the real `HoldWatch` on virtual time."""
 
-from __future__ import annotations
-
+from collections import deque
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from gossip.drain.hold_watch import WATCH_INTERVAL, HoldWatch
-from gossip.drain.holds import holds_in, with_abandoned
+from gossip.drain.holds import Phase, holds_in, with_abandoned
 from gossip.errors import LocalProtocolError
-from gossip.sim.host import PauseMode
-
-if TYPE_CHECKING:
-    from collections import deque
-    from collections.abc import Callable, Mapping
-
-    from gossip.drain.holds import Phase
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
+from gossip.sim.cluster import Cluster
+from gossip.sim.host import Host, PauseMode
 
 
 class SimulatedHoldKeeper:

@@ -1,12 +1,10 @@
 """Runs an agent's graceful leave (`gossip.drain.leave`) on virtual time, as `gossip.agent` does on Trio."""
 
-from __future__ import annotations
-
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -14,20 +12,14 @@ from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.drain.leave import LeaveProgress
 from gossip.drain.protocol import TAG, VERSION
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import LeaveAnnounced, QueryAnswered
+from gossip.serf.effects import Effect, LeaveAnnounced, QueryAnswered
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import encode_tags
-from gossip.sim.host import PauseMode
+from gossip.sim.cluster import Cluster
+from gossip.sim.host import Host, PauseMode
 from lb.queries.open_queries import SLOW_INTERVAL
+from lb.sim.balancer import SimulatedBalancer
 from lb.sim.servers import Departure
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from lb.sim.balancer import SimulatedBalancer
 
 
 class SimulatedLeave:

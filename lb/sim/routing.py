@@ -23,25 +23,16 @@ an agent crashes and an application that nobody advertises takes over the addres
 Nor does a request that has waited reach a server whose member is known to be leaving.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable, Iterator
 from math import inf
-from typing import TYPE_CHECKING
 
-from gossip.serf.effects import MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
-from gossip.serf.members import MemberStatus
+from gossip.serf.effects import Effect, MemberFailed, MemberJoined, MemberLeaving, MemberLeft, MemberUpdated
+from gossip.serf.members import MemberStatus, SerfMember
 from lb.policy.observations import fact_of
-from lb.policy.plan import read_registrations
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.members import SerfMember
-    from lb.policy.plan import PlanConfig, Server
-    from lb.sim.haproxy import SimulatedRequest
-    from lb.sim.servers import ServerProcess
-    from lb.sim.worker_server import WorkerServer
+from lb.policy.plan import PlanConfig, Server, read_registrations
+from lb.sim.haproxy import SimulatedRequest
+from lb.sim.servers import ServerProcess
+from lb.sim.worker_server import WorkerServer
 
 RIGHT_SERVICE = "a request is only ever answered by the service that it was routed to"
 REACTION_TIME = 0.75

@@ -4,26 +4,20 @@ A server starts and stops with the agent of its host, unless an operator command
 ``outlives`` separates them.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from enum import Enum, IntEnum, StrEnum, auto
 from functools import lru_cache, partial
 from math import inf
-from typing import TYPE_CHECKING
+from random import Random
 
 from gossip.serf.members import MemberStatus
 from gossip.serf.tags import SERVICE
+from gossip.sim.cluster import Cluster
 from gossip.sim.driver import FROZEN, TIME_TOLERANCE
+from gossip.sim.host import Host
 from gossip.sim.network import TCP
 from gossip.wire.address import Address
 from lb.sim.roles import BACKEND, POOL, POOLS, UNLABELLED, is_container_host, outlives
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterator, Mapping
-    from random import Random
-
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
 
 SocketAddress = tuple[str, int]
 """Host and port."""

@@ -7,32 +7,24 @@ are drained, and the judge chooses the interval of its polls. The tag `PROBES` e
 that interval.
 """
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from math import inf
-from typing import TYPE_CHECKING
 
+from gossip.sim.cluster import Cluster
 from gossip.sim.driver import TIME_TOLERANCE
-from gossip.sim.host import PauseMode
+from gossip.sim.host import Host, PauseMode
 from lb.policy.error_rate import ErrorRates
+from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
-from lb.policy.traffic.states import State
+from lb.policy.traffic.states import Event, State
+from lb.policy.view import Servers
 from lb.queries.backend_hosts import Snapshot
 from lb.queries.release_history import ReleaseHistory
+from lb.sim.haproxy import SimulatedHAProxy
 from lb.sim.roles import PROBES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from lb.policy.reconciler import Reconciler
-    from lb.policy.traffic.states import Event
-    from lb.policy.view import Servers
-    from lb.sim.haproxy import SimulatedHAProxy
 
 RELEASE_INTERVAL = 1.0
 """Seconds between two updates of the release history."""

@@ -1,15 +1,11 @@
 """A model of ``wait_for_server``: holds the requests of a simulated HAProxy while a backend has no server."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.sim.schedule import Schedule
+from gossip.sim.schedule import Schedule
 
 POLL_INTERVAL = 0.1
 """Seconds between two polls of a waiting request."""

@@ -4,10 +4,8 @@ This module does no I/O. `gossip.agent.diagnosis.doctor` collects the observatio
 the direction in which packets are lost, the evidence, and what the operator should do.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Sequence
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -15,12 +13,8 @@ from gossip.agent.diagnosis.network_faults import ERROR, UDP, WARNING, key_misma
 from gossip.agent.node.symptoms import WINDOW, Conflict, Delay, PeerErrors
 from gossip.drain.holds import Phase
 from gossip.ipc.doctor_bodies import DoctorFinding
+from gossip.ipc.overview_bodies import HoldOverview
 from gossip.wire.address import Address
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from gossip.ipc.overview_bodies import HoldOverview
 
 MISSED_PUSH_PULLS = 10
 """Number of expected push/pulls from a peer that must be missing before inbound TCP counts as blocked.

@@ -10,25 +10,18 @@ comment, because they are the members to contact after a long partition.
 This module handles only the text. `gossip.agent.state.snapshot` handles the file.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterable
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gossip.errors import GossipError
-from gossip.serf.members import MemberStatus
+from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.saved_state import KnownPeer, SavedState
 from gossip.text.host_port import parse_port
 from gossip.wire.address import Address
 from gossip.wire.messages import MAX_NAME_BYTES
 from gossip.wire.serf_messages import MAX_U64
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from gossip.serf.members import SerfMember
 
 ALIVE, NOT_ALIVE, FAILED = b"alive: ", b"not-alive: ", b"# failed: "
 CLOCK, EVENT_CLOCK, QUERY_CLOCK = b"clock: ", b"event-clock: ", b"query-clock: "

@@ -1,7 +1,6 @@
 """``gossip status``: the health of the backends, and this host's part in them."""
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
@@ -11,11 +10,9 @@ from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity, worst_first
+from gossip.ipc.overview_bodies import Overview
 from gossip.ipc.reload_bodies import RELOAD_REJECTED
 from gossip.text.escape import printable
-
-if TYPE_CHECKING:
-    from gossip.ipc.overview_bodies import Overview
 
 CLIENTS_AFFECTED = 3
 QUERY_TIMEOUT = 3.0
@@ -67,7 +64,7 @@ def _with_own_faults(lines: Sequence[HealthLine], faults: Iterable[str]) -> tupl
 
 
 def _as_text(
-    cluster: "Overview", source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
+    cluster: Overview, source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
 ) -> Iterable[str]:
     from gossip.cli.hold_format import hold_texts
 
@@ -85,7 +82,7 @@ def _as_text(
 
 
 def _as_json(
-    cluster: "Overview", source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
+    cluster: Overview, source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
 ) -> dict[str, object]:
     from gossip.ipc.overview_bodies import as_json_object
 

@@ -6,20 +6,13 @@ Two series are recorded for each node:
 - Its `Belief` about one selected member (``--about``).
 """
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING
 
-from gossip.serf.effects import MemberEvent, MemberReaped, MemberSuspected, SuspicionConfirmed
+from gossip.serf.effects import Effect, MemberEvent, MemberReaped, MemberSuspected, SuspicionConfirmed
 from gossip.serf.members import MemberStatus
+from gossip.sim.host import Host
 from gossip.sim.observer import Observer
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.sim.host import Host
 
 
 class Belief(IntEnum):

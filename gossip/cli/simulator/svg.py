@@ -1,15 +1,10 @@
 """Draws a run as an SVG timeline, with a coloured bar per node and a mark per command or fault."""
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Mapping, Sequence
 from html import escape
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from gossip.cli.simulator.node_views import Changes
-    from gossip.cli.simulator.timeline import Key
+from gossip.cli.simulator.node_views import Changes
+from gossip.cli.simulator.timeline import Key
 
 WIDTH = 1200
 LEFT = 90

@@ -1,16 +1,10 @@
 """Draws a run as a text timeline, with one row per node and one character per time slice."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from gossip.cli.simulator.node_views import Accuracy, Belief
-
-if TYPE_CHECKING:
-    from gossip.cli.simulator.node_views import Beliefs, Changes
+from gossip.cli.simulator.node_views import Accuracy, Belief, Beliefs, Changes
 
 
 class Key(Struct, frozen=True):

@@ -18,15 +18,14 @@ consequences of the rule:
 - The move cannot happen before the pings to the old address have had time to expire.
 """
 
-from __future__ import annotations
-
 from collections import Counter
+from collections.abc import Sequence
 from math import ceil, exp, inf
-from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
 from gossip.serf.effects import (
+    Effect,
     MemberFailed,
     MemberJoined,
     MemberLeaving,
@@ -39,26 +38,20 @@ from gossip.serf.effects import (
     UserEventReceived,
 )
 from gossip.serf.members import MemberStatus
+from gossip.serf.node import SerfNode
+from gossip.sim.cluster import Cluster
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
+from gossip.sim.host import Host
 from gossip.sim.invariants.leave import LeaveChecker
 from gossip.sim.observer import Observer
-from gossip.swim.config import MAX_RECIPIENTS, fast_fanout
+from gossip.swim.config import MAX_RECIPIENTS, SwimConfig, fast_fanout
 from gossip.swim.detector import MAX_CHECKS
 from gossip.swim.fast_gossip import MAX_BURST_ROUNDS
 from gossip.swim.member import Member
 from gossip.swim.reclaim import MAX_CLAIMS, PING_SPACING, PINGS, PINGS_IF_ALIVE
 from gossip.wire.address import Address
 from gossip.wire.messages import MemberState
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.node import SerfNode
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
-    from gossip.swim.config import SwimConfig
 
 MEMBER_EVENTS = (
     MemberJoined,

@@ -11,23 +11,15 @@ A cluster of a thousand nodes has a million member entries. A view that was foun
 only compared again after something has happened that could have changed the result.
 """
 
-from __future__ import annotations
-
+from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING
 
-from gossip.serf.effects import MemberUpdated
-from gossip.serf.members import MemberStatus
+from gossip.serf.effects import Effect, MemberUpdated
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.node import SerfNode
+from gossip.sim.cluster import Cluster
+from gossip.sim.host import Host
 from gossip.sim.observer import Observer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.serf.members import SerfMember
-    from gossip.serf.node import SerfNode
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
 
 GONE = (MemberStatus.FAILED, MemberStatus.LEFT)
 

@@ -5,25 +5,17 @@
 - A node that joins while a member is leaving must see that member as leaving.
 """
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from msgspec import Struct
 
-from gossip.serf.effects import MemberFailed, MemberLeft, PushPullReceived
+from gossip.serf.effects import Effect, MemberFailed, MemberLeft, PushPullReceived
 from gossip.serf.members import MemberStatus
+from gossip.sim.cluster import Cluster
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.host import PauseMode
+from gossip.sim.host import Host, PauseMode
 from gossip.sim.observer import Observer
 from gossip.wire.messages import MemberState
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.serf.effects import Effect
-    from gossip.sim.cluster import Cluster
-    from gossip.sim.host import Host
 
 LEAVE_IS_NOT_FAILURE = "a graceful leave is not reported as a failure"
 
