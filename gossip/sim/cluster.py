@@ -126,7 +126,7 @@ class Cluster:
         host.life += 1
         host.from_snapshot = from_snapshot
         now = host.local_time(self.now)
-        host.rng = Random(f"{self.seed}/{host.name}/{host.life}")
+        rng = Random(f"{self.seed}/{host.name}/{host.life}")
         me = LocalMember(
             host.name,
             pack_address(host.address.host),
@@ -135,7 +135,7 @@ class Cluster:
             incarnation=first_incarnation(1 + self.now + host.wall_offset),
         )
         saved = host.saved if from_snapshot else FIRST_START
-        host.node = SerfNode(self.config, me, rng=host.rng, now=now, saved=saved)
+        host.node = SerfNode(self.config, me, rng=rng, now=now, saved=saved)
         host.stop_reason = StopReason.NONE
         host.is_off = False
         host.up_since = self.now

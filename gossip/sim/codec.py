@@ -25,22 +25,16 @@ MAX_CHUNK_BYTES = 4096
 class WireCodec:
     """Converts messages to bytes and back, like an agent with the given compression and encryption."""
 
-    __slots__ = ("_compress", "_keyring", "_rng", "datagrams", "streams")
+    __slots__ = ("_compress", "_keyring", "_rng")
 
     def __init__(self, seed: int, *, compress: bool, encrypt: bool) -> None:
         self._rng = Random(f"bytes/{seed}")
         self._compress = compress
         self._keyring = Keyring([self._rng.randbytes(KEY_BYTES)]) if encrypt else None
-        self.datagrams = 0
-        self.streams = 0
 
     def seal(self, parts: Sequence[bytes], *, crc: bool) -> bytes:
         """Return the datagram that contains the encoded messages `parts`."""
-        datagram = seal(
-            parts, compress=self._compress, crc=crc, encryption=self._keyring, nonce=self._nonce()
-        )
-        self.datagrams += 1
-        return datagram
+        return seal(parts, compress=self._compress, crc=crc, encryption=self._keyring, nonce=self._nonce())
 
     def unseal(self, datagram: bytes) -> list[bytes]:
         """Return the encoded messages that `datagram` contains."""
@@ -49,7 +43,6 @@ class WireCodec:
     def write(self, message: PushPull | Ping | Ack) -> bytes:
         """Return the bytes that an agent would write to a TCP stream for `message`."""
         encoded = encode_push_pull(message) if isinstance(message, PushPull) else encode(message)
-        self.streams += 1
         return seal_stream(encoded, compress=self._compress, encryption=self._keyring, nonce=self._nonce())
 
     def read(self, stream: bytes) -> StreamMessage:

@@ -276,9 +276,8 @@ class Driver:
     def _dequeue(self, host: Host, action: Callable[[], None]) -> None:
         host.waiting = max(0, host.waiting - 1)
         if host.stall is not RUNNING:
-            host.postpone_receive(
-                partial(self._queue, host, action)
-            )  # queue the packet again when the pause ends
+            # Queue the packet again when the pause ends.
+            host.postpone_receive(partial(self._queue, host, action))
         else:
             action()
 

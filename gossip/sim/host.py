@@ -8,7 +8,6 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
-from random import Random
 
 from gossip.serf.node import SerfNode
 from gossip.serf.saved_state import FIRST_START, SavedState
@@ -30,11 +29,6 @@ class PauseMode(Enum):
     ALL = "stands still"
     """Timers and I/O both stop, as under SIGSTOP or in a frozen virtual machine."""
 
-    @property
-    def is_running_timers(self) -> bool:
-        """Whether the agent's timers still fire."""
-        return self is not PauseMode.ALL
-
 
 class StopReason(Enum):
     """The reason why no agent is running on a host. `NONE` means that the agent is running."""
@@ -54,7 +48,6 @@ class Host:
     tags: Mapping[str, str]
     seeds: tuple[str, ...] = ()  # names of the hosts to join
     node: SerfNode | None = None
-    rng: Random | None = None
     life: int = 0  # number of times that the agent has been started
     stop_reason: StopReason = StopReason.CRASHED
     saved: SavedState = FIRST_START  # the snapshot from the agent's previous run

@@ -21,11 +21,10 @@ BUCKET_WIDTH = 1 / 256
 class Schedule:
     """The simulated clock, in seconds since the start of the run, and the pending events."""
 
-    __slots__ = ("_buckets", "_heap", "_heap_end", "_serial", "_starts", "handled", "now")
+    __slots__ = ("_buckets", "_heap", "_heap_end", "_serial", "_starts", "now")
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.handled = 0  # number of events run so far
         self._heap: list[Event] = []  # the events before `_heap_end`
         self._heap_end = 0.0
         self._buckets: dict[float, list[Event]] = {}  # the later events, by the start of their bucket
@@ -64,6 +63,5 @@ class Schedule:
         while self.next() <= until and heap:
             while heap and heap[0][0] <= until:
                 self.now, _, action = heappop(heap)
-                self.handled += 1
                 action()
         self.now = until

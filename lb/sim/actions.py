@@ -1,7 +1,7 @@
 """Runs the operator commands of a scenario, such as restarting a server or reloading HAProxy.
 
-`docs/design/simulator.md` lists the commands. Each command is a generator (a `Script`), which yields whenever
-it must wait for some time or for an agent to stop.
+`docs/design/simulator.md` lists the commands. A command that takes time is a generator (a `Script`), which
+yields whenever it must wait for some time or for an agent to stop.
 
 On a container host, one agent advertises several containers, which outlive that agent.
 
@@ -45,7 +45,7 @@ class SiteActions:
         self._leaves: dict[str, SimulatedLeave] = {}
         self._waiting: dict[str, list[Script]] = {}
         self._addresses: dict[str, Address] = {}  # where each host was when its agent last stopped
-        self._commands: dict[str, Callable[..., Script]] = {
+        self._commands: dict[str, Callable[..., Script | None]] = {
             "restart": self._restart,
             "restart-agent": self._restart_agent,
             "kill": self._kill,
@@ -76,7 +76,9 @@ class SiteActions:
         """Run the scenario event `what` if it is an operator command. Ignore any other event."""
         actor, verb, *arguments = what.split()
         if actor == NO_HOST and verb in self._commands:
-            self._resume(self._commands[verb](*arguments))
+            script = self._commands[verb](*arguments)
+            if script is not None:
+                self._resume(script)
 
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Advance the graceful leave of `host`, if there is one, with the effects of its agent."""
@@ -236,48 +238,44 @@ class SiteActions:
         for process, release in releases.items():
             process.release = release
 
-    def _set_error_rate(self, share: str) -> Script:
+    def _set_error_rate(self, share: str) -> None:
         self._servers.shared_faults.error_share = float(share)
-        yield from ()
 
-    def _set_client_timeout(self, seconds: str) -> Script:
+    def _set_client_timeout(self, seconds: str) -> None:
         for balancer in self._balancers.values():
             balancer.clients.timeout = float(seconds)
-        yield from ()
 
-    def _set_slow_share(self, share: str) -> Script:
+    def _set_slow_share(self, share: str) -> None:
         for balancer in self._balancers.values():
             balancer.clients.slow_share = float(share)
-        yield from ()
 
-    def _start_container(self, name: str, port: str, service: str) -> Script:
-        start_container(self._servers, self._host(name), int(port), service)
-        yield from ()
+    def _start_container(self, name: str, port: str, service: str) -> None:
+        """Start a container of `service` on `port`, replacing any container that has the port."""
+        self._servers.stop(self._host(name), int(port))
+        self._servers.listen(self._host(name), int(port), service)
+        _advertise(self._servers, self._host(name))
 
-    def _stop_container(self, name: str, port: str) -> Script:
-        stop_container(self._servers, self._host(name), int(port))
-        yield from ()
+    def _stop_container(self, name: str, port: str) -> None:
+        self._servers.stop(self._host(name), int(port))
+        _advertise(self._servers, self._host(name))
 
-    def _drain(self, name: str) -> Script:
+    def _drain(self, name: str) -> None:
         self.drained = self.drained | {name: int(self._cluster.now)}
-        yield from self._publish_drains()
+        self._publish_drains()
 
-    def _undrain(self, name: str) -> Script:
+    def _undrain(self, name: str) -> None:
         self.drained = {member: at for member, at in self.drained.items() if member != name}
-        yield from self._publish_drains()
+        self._publish_drains()
 
-    def _publish_drains(self) -> Script:
+    def _publish_drains(self) -> None:
         for balancer in self._balancers.values():
             balancer.set_drained(self.drained)
-        yield from ()
 
-    def _reload(self, name: str) -> Script:
+    def _reload(self, name: str) -> None:
         self._balancers[name].haproxy.reload()
-        yield from ()
 
-    def _restart_haproxy(self, name: str) -> Script:
+    def _restart_haproxy(self, name: str) -> None:
         self._balancers[name].haproxy.restart()
-        yield from ()
 
     # --- agents
 
@@ -307,19 +305,6 @@ class SiteActions:
     def _kill_if_running(self, host: Host, life: int) -> None:
         if host.life == life:
             self._cluster.crash(host)
-
-
-def start_container(servers: Servers, host: Host, port: int, service: str) -> None:
-    """Start a container of `service` on `port`, replacing any container that has the port."""
-    servers.stop(host, port)
-    servers.listen(host, port, service)
-    _advertise(servers, host)
-
-
-def stop_container(servers: Servers, host: Host, port: int) -> None:
-    """Stop the container on `port`, if there is one."""
-    servers.stop(host, port)
-    _advertise(servers, host)
 
 
 def _advertise(servers: Servers, host: Host) -> None:

@@ -39,15 +39,9 @@ def check_step(
         reason = reasons.get(server.key)
         is_removed = server.key not in after and reason in (Reason.FAILED, Reason.ABSENT)
         if is_removed and responds(server) and is_up(server):
-            raise InvariantViolationError(
-                NOT_GOSSIP_ALONE, _with_history(f"{server.member} {reason}", history), at
-            )
+            raise InvariantViolationError(NOT_GOSSIP_ALONE, f"{server.member} {reason}", at, history)
     for before, now in zip(step.before.backends, step.after.backends, strict=True):
         if before == now or not any(responds(server) and is_up(server) for server in before.servers):
             continue
         if not any(responds(server) or is_up(server) for server in now.servers):
-            raise InvariantViolationError(LAST_SERVER, _with_history(before.name, history), at)
-
-
-def _with_history(detail: str, history: Iterable[str]) -> str:
-    return "\n".join((detail, *history))
+            raise InvariantViolationError(LAST_SERVER, before.name, at, history)

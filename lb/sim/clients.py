@@ -116,7 +116,7 @@ class Clients:
             kind = "GET" if request.is_idempotent else "POST"
             server = request.process.owner if request.process is not None else "nobody"
             detail = f"{kind} to {request.backend} at {request.since:.3f} s, last sent to {server}: {reason}"
-            raise InvariantViolationError(invariant, "\n".join((detail, *self._history)), now)
+            raise InvariantViolationError(invariant, detail, now, self._history)
 
 
 def _session(request: SimulatedRequest) -> tuple[str, int]:

@@ -158,7 +158,7 @@ class DeployCheck:
                 self._fail(NO_DEADLOCK, f"{host.name} still has the hold of a deploy that has ended")
 
     def _fail(self, rule: str, detail: str) -> NoReturn:
-        raise InvariantViolationError(rule, "\n".join((detail, *self._site.log)), self._site.cluster.now)
+        raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)
 
 
 def _has_warned(deploy: SimulatedDeploy, pattern: str, balancer: str) -> bool:
@@ -188,7 +188,7 @@ class RecoveryCheck:
         for (name, host), since in self._unused_since.items():
             if now >= since + MAX_RECOVERY_TIME:
                 detail = f"{name} has no server, although {host} has been healthy since {since:g} s"
-                raise InvariantViolationError(RECOVERS, "\n".join((detail, *self._site.log)), now)
+                raise InvariantViolationError(RECOVERS, detail, now, self._site.log)
 
     def _unused(self, balancer: str, pool: str) -> list[str]:
         """Return the hosts that `balancer` should use, if it has no server of `pool` in rotation."""

@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from gossip.serf.members import MemberStatus
 from lb.policy.decision import Change, PlanStep, Reason
-from lb.policy.plan import Plan, Registration, Server, ServerKey
+from lb.policy.plan import Plan, Registration, ServerKey
 
 Line = tuple[str, str, int, int]
 """Backend, host, port and weight of one server."""
@@ -91,9 +91,5 @@ def _emptied_by_failures(step: PlanStep) -> Iterator[str]:
     reasons = {change.key: change.reason for change in step.decision.changes}
     filled = {backend.name for backend in step.after.backends if backend.servers}
     for name, servers in groupby(step.before.servers, lambda server: server.backend):
-        if name not in filled and all(_has_failed(server, reasons) for server in servers):
+        if name not in filled and all(reasons.get(s.key) in (Reason.FAILED, Reason.ABSENT) for s in servers):
             yield name
-
-
-def _has_failed(server: Server, reasons: dict[ServerKey, Reason]) -> bool:
-    return reasons.get(server.key) in (Reason.FAILED, Reason.ABSENT)

@@ -76,7 +76,6 @@ class Beliefs(Observer):
         self.notes: list[tuple[float, str]] = []
         self._subject = about
         self._beliefs: dict[str, dict[str, Belief]] = {}  # the current beliefs of each running node
-        self._up: dict[str, None] = {}
         # Per node: how many members contribute to each accuracy level.
         self._counts: dict[str, list[int]] = {}
 
@@ -105,12 +104,10 @@ class Beliefs(Observer):
             counts[self._accuracy(name, belief)] -= 1
             counts[(_ACCURACY_IF_RUNNING if is_up else _ACCURACY_IF_STOPPED)[belief]] += 1
         if is_up:
-            self._up[name] = None
             self._beliefs[name] = {}
             self._counts[name] = counts = [0] * len(Accuracy)
-            counts[Accuracy.BEHIND] = len(self._up)
+            counts[Accuracy.BEHIND] = len(self._beliefs)
         else:
-            self._up.pop(name, None)
             self._beliefs.pop(name, None)
             self._counts.pop(name, None)
             _append_if_changed(self.about.setdefault(name, []), now, -1)
@@ -126,7 +123,7 @@ class Beliefs(Observer):
         self._record(observer, now)
 
     def _accuracy(self, name: str, belief: Belief) -> Accuracy:
-        return (_ACCURACY_IF_RUNNING if name in self._up else _ACCURACY_IF_STOPPED)[belief]
+        return (_ACCURACY_IF_RUNNING if name in self._beliefs else _ACCURACY_IF_STOPPED)[belief]
 
     def _record(self, observer: str, now: float) -> None:
         counts = self._counts[observer]

@@ -34,13 +34,6 @@ BELIEF_KEYS: Mapping[int, Key] = {
 }
 
 
-class Cell(Struct, frozen=True):
-    """One character of the timeline, with its terminal colour."""
-
-    letter: str
-    style: str
-
-
 def rows_of(beliefs: Beliefs, about: str) -> tuple[Mapping[str, Changes], Mapping[int, Key]]:
     """Return the time series to show for each node, sorted by node name, and their legend."""
     changes, keys = (beliefs.about, BELIEF_KEYS) if about else (beliefs.accuracy, ACCURACY_KEYS)
@@ -50,11 +43,10 @@ def rows_of(beliefs: Beliefs, about: str) -> tuple[Mapping[str, Changes], Mappin
 
 def timeline(
     changes: Mapping[str, Changes], keys: Mapping[int, Key], ended: float, width: int
-) -> dict[str, list[Cell]]:
+) -> dict[str, list[Key]]:
     """Return `width` cells for each node. A cell shows the most serious value in its time slice."""
-    cells = {value: Cell(key.letter, key.style) for value, key in keys.items()}
     slices = {name: _slices(each, ended, width) for name, each in changes.items()}
-    return {name: [cells[value] for value in values] for name, values in slices.items()}
+    return {name: [keys[value] for value in values] for name, values in slices.items()}
 
 
 def _slices(changes: Changes, ended: float, width: int) -> list[int]:

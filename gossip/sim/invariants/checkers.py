@@ -42,7 +42,7 @@ from gossip.serf.node import SerfNode
 from gossip.sim.cluster import Cluster
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
-from gossip.sim.host import Host
+from gossip.sim.host import Host, PauseMode
 from gossip.sim.invariants.leave import LeaveChecker
 from gossip.sim.observer import Observer
 from gossip.swim.config import MAX_RECIPIENTS, SwimConfig, fast_fanout
@@ -77,6 +77,22 @@ PROBE_TIMEOUTS_IF_ALIVE = PING_SPACING * (PINGS_IF_ALIVE - 1) + 1
 
 PROBE_TIMEOUTS_IF_GONE = PING_SPACING * PINGS
 """Minimum duration of the pings, in probe timeouts, if the member is gone or is declared dead meanwhile."""
+
+
+class NodeChecker(Observer):
+    """Base class of the checkers that examine each running node once per second."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    def ticked(self, now: float) -> None:
+        """Check all running nodes."""
+        for host in self._cluster.up():
+            assert host.node is not None
+            self.check(host, host.node, now)
+
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Check the `node` that runs on `host`."""
 
 
 class AgentStarts(Struct):
@@ -256,14 +272,14 @@ def _has_consistent_metadata(before: Row, after: Row) -> bool:
     return before.incarnation != after.incarnation or before.meta == after.meta
 
 
-class LamportChecker(Observer):
+class LamportChecker(NodeChecker):
     """Checks that Lamport clocks, and the Lamport time of each member's status, never decrease.
 
     An agent that restarts from a snapshot keeps its clocks. Without a snapshot, its clocks start over.
     """
 
     def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+        super().__init__(cluster)
         self._clocks: dict[str, tuple[int, ...]] = {}
         self._statuses: dict[tuple[str, str], int] = {}
 
@@ -287,17 +303,15 @@ class LamportChecker(Observer):
                     raise InvariantViolationError("the Lamport time of a status never decreases", detail, now)
                 self._statuses[key] = ltime
 
-    def ticked(self, now: float) -> None:
-        """Check the Lamport clocks of all running nodes."""
-        for host in self._cluster.up():
-            assert host.node is not None
-            stats = host.node.stats()
-            clocks = tuple(int(stats[key]) for key in ("member_time", "event_time", "query_time"))
-            before = self._clocks.get(host.name, (1, 1, 1))
-            if any(later < earlier for later, earlier in zip(clocks, before, strict=True)):
-                detail = f"{host.name} has {clocks} after {before}"
-                raise InvariantViolationError("Lamport clocks never decrease", detail, now)
-            self._clocks[host.name] = clocks
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Check the Lamport clocks of `node`."""
+        stats = node.stats()
+        clocks = tuple(int(stats[key]) for key in ("member_time", "event_time", "query_time"))
+        before = self._clocks.get(host.name, (1, 1, 1))
+        if any(later < earlier for later, earlier in zip(clocks, before, strict=True)):
+            detail = f"{host.name} has {clocks} after {before}"
+            raise InvariantViolationError("Lamport clocks never decrease", detail, now)
+        self._clocks[host.name] = clocks
 
 
 class EventDeliveryChecker(Observer):
@@ -322,21 +336,16 @@ class EventDeliveryChecker(Observer):
                 self._delivered[host.name].add(event)
 
 
-class LimitChecker(Observer):
+class LimitChecker(NodeChecker):
     """Checks that every queue, table and timer heap stays within its limit and no deadline is overdue."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-
-    def ticked(self, now: float) -> None:
-        """Check the sizes and the next deadline of all running nodes."""
-        for host in self._cluster.up():
-            assert host.node is not None
-            for what, size, bound in _sizes(host.node):
-                if size > bound:
-                    detail = f"{host.name} has {size} {what}, at most {bound} allowed"
-                    raise InvariantViolationError("all sizes stay within their limits", detail, now)
-            self._check_deadline(host, host.node, now)
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Check the sizes and the next deadline of `node`."""
+        for what, size, bound in _sizes(node):
+            if size > bound:
+                detail = f"{host.name} has {size} {what}, at most {bound} allowed"
+                raise InvariantViolationError("all sizes stay within their limits", detail, now)
+        self._check_deadline(host, node, now)
 
     def _check_deadline(self, host: Host, node: SerfNode, now: float) -> None:
         deadline = node.next_deadline()
@@ -345,7 +354,7 @@ class LimitChecker(Observer):
                 "a running node always has a timer", f"{host.name} has no timer", now
             )
         is_late = deadline < now + host.offset - host.cost - OVERDUE
-        if is_late and host.stall.is_running_timers and not host.is_ready:
+        if is_late and host.stall is not PauseMode.ALL and not host.is_ready:
             detail = f"{host.name} should have been woken at {deadline - host.offset:.3f}"
             raise InvariantViolationError("no deadline is overdue", detail, now)
 
@@ -362,11 +371,8 @@ def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
     ]
     return [
         *queues,
-        (
-            "queued membership broadcasts",
-            len(swim.queue),
-            rows + 1,
-        ),  # one per member, plus the node's own refutation
+        # One per member, plus the node's own refutation.
+        ("queued membership broadcasts", len(swim.queue), rows + 1),
         ("rows in the SWIM table", rows, config.swim.max_members),
         ("members", members, 2 * config.swim.max_members),
         ("relayed pings", relays, config.swim.max_relays),
@@ -377,76 +383,59 @@ def _sizes(node: SerfNode) -> list[tuple[str, int, int]]:
     ]
 
 
-class TableConsistencyChecker(Observer):
+class TableConsistencyChecker(NodeChecker):
     """Checks that a node's SWIM table, suspicion timers and Serf member list are consistent."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-
-    def ticked(self, now: float) -> None:
-        """Compare the tables within each running node."""
-        for host in self._cluster.up():
-            assert host.node is not None
-            self._compare(host.name, host.node, now)
-
-    def _compare(self, who: str, node: SerfNode, now: float) -> None:
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Compare the tables within `node`."""
         swim = node.swim
         for name, row in swim.table.by_name.items():
             has_suspicion = name in swim.view.suspicions
             if (row.state is MemberState.SUSPECT) is not has_suspicion:
-                detail = f"{who} lists {name} as {row.state.name.lower()}, suspicion: {has_suspicion}"
+                detail = f"{host.name} lists {name} as {row.state.name.lower()}, suspicion: {has_suspicion}"
                 raise InvariantViolationError(
                     "every suspect has a suspicion timer, and no other member", detail, now
                 )
             member = node.member(name)
             is_gone = member is not None and member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
             if member is not None and row.is_gone is not is_gone and row is not swim.table.me:
-                detail = f"{who} lists {name} as {row.state.name.lower()} and {member.status.name.lower()}"
+                detail = (
+                    f"{host.name} lists {name} as {row.state.name.lower()} and {member.status.name.lower()}"
+                )
                 raise InvariantViolationError("SWIM and Serf agree on which members are gone", detail, now)
 
 
-class SuspicionChecker(Observer):
+class SuspicionChecker(NodeChecker):
     """Checks how suspicions count their confirmations.
 
     Each member may confirm a suspicion only once. Once a suspicion has all `k` confirmations, its timeout
     must be the minimum.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-
-    def ticked(self, now: float) -> None:
-        """Check the suspicions of all running nodes."""
-        for host in self._cluster.up():
-            assert host.node is not None
-            for name, suspicion in host.node.swim.view.suspicions.items():
-                reporters = [suspicion.reporter, *suspicion.confirmers]
-                if len(set(reporters)) < len(reporters) or len(suspicion.confirmers) > suspicion.k:
-                    detail = f"{host.name} counts {reporters} against {name}, with room for {suspicion.k}"
-                    raise InvariantViolationError("each confirmation counts once", detail, now)
-                lasts = suspicion.deadline - suspicion.started
-                if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + TIME_TOLERANCE:
-                    detail = f"{host.name} gives {name} {lasts:g} s, not {suspicion.minimum:g} s"
-                    raise InvariantViolationError(
-                        "a fully confirmed suspicion has the minimum timeout", detail, now
-                    )
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Check the suspicions of `node`."""
+        for name, suspicion in node.swim.view.suspicions.items():
+            reporters = [suspicion.reporter, *suspicion.confirmers]
+            if len(set(reporters)) < len(reporters) or len(suspicion.confirmers) > suspicion.k:
+                detail = f"{host.name} counts {reporters} against {name}, with room for {suspicion.k}"
+                raise InvariantViolationError("each confirmation counts once", detail, now)
+            lasts = suspicion.deadline - suspicion.started
+            if len(suspicion.confirmers) == suspicion.k and lasts > suspicion.minimum + TIME_TOLERANCE:
+                detail = f"{host.name} gives {name} {lasts:g} s, not {suspicion.minimum:g} s"
+                raise InvariantViolationError(
+                    "a fully confirmed suspicion has the minimum timeout", detail, now
+                )
 
 
-class RetransmitLimitChecker(Observer):
+class RetransmitLimitChecker(NodeChecker):
     """Checks that the retransmit limit matches the cluster size (3 times its logarithm on a LAN)."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-
-    def ticked(self, now: float) -> None:
-        """Compare each node's retransmit limit with the size of its member table."""
-        config = self._cluster.config.swim
-        for host in self._cluster.up():
-            assert host.node is not None
-            rows, limit = len(host.node.swim.table), host.node.retransmit_limit()
-            if not _is_correct_limit(limit, rows, config):
-                detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
-                raise InvariantViolationError("the retransmit limit matches the cluster size", detail, now)
+    def check(self, host: Host, node: SerfNode, now: float) -> None:
+        """Compare the node's retransmit limit with the size of its member table."""
+        rows, limit = len(node.swim.table), node.retransmit_limit()
+        if not _is_correct_limit(limit, rows, self._cluster.config.swim):
+            detail = f"{host.name} sends each broadcast {limit} times with {rows} members"
+            raise InvariantViolationError("the retransmit limit matches the cluster size", detail, now)
 
 
 def _is_correct_limit(limit: int, rows: int, config: SwimConfig) -> bool:

@@ -7,8 +7,6 @@
 
 from collections.abc import Sequence
 
-from msgspec import Struct
-
 from gossip.serf.effects import Effect, MemberFailed, MemberLeft, PushPullReceived
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import Cluster
@@ -23,13 +21,6 @@ MARGIN = 1.0
 """Seconds between two checks for faults. The end of a fault can go unnoticed for this long."""
 
 
-class LeaveBroadcast(Struct, frozen=True):
-    """When a host sent its leave broadcast, and in which run of its agent (`Host.life`)."""
-
-    life: int
-    at: float
-
-
 class LeaveChecker(Observer):
     """Checks what the other nodes believe about members that leave gracefully.
 
@@ -41,7 +32,7 @@ class LeaveChecker(Observer):
     def __init__(self, cluster: Cluster) -> None:
         self.new_members_checked = 0
         self._cluster = cluster
-        self._leave_broadcasts: dict[str, LeaveBroadcast] = {}
+        self._leave_broadcasts: dict[str, float] = {}  # when each host sent its leave broadcast
         self._last_fault_at: dict[str, float] = {}
         # Per draining member: since when all other nodes have seen it as leaving.
         self._known_since: dict[str, float] = {}
@@ -76,7 +67,7 @@ class LeaveChecker(Observer):
         """Record leave broadcasts, and check the failures and push/pulls that `host` reports."""
         for effect in effects:
             if isinstance(effect, MemberLeft) and effect.member.name == host.name:
-                self._leave_broadcasts[host.name] = LeaveBroadcast(host.life, now)
+                self._leave_broadcasts[host.name] = now
                 self._known_since.pop(host.name, None)
             elif isinstance(effect, MemberFailed):
                 self._check_failure(host, effect, now)
@@ -91,17 +82,17 @@ class LeaveChecker(Observer):
             raise InvariantViolationError(
                 LEAVE_IS_NOT_FAILURE, f"{host.name} treats {name}'s leave broadcast as a failure", now
             )
-        departed = self._leave_broadcasts.get(name)
-        if departed is None or evidence.reporter != host.name:
+        left_at = self._leave_broadcasts.get(name)
+        if left_at is None or evidence.reporter != host.name:
             return  # the member did not leave, or another node declared the failure
-        if evidence.suspected_at - host.offset < departed.at or host.up_since > departed.at:
+        if evidence.suspected_at - host.offset < left_at or host.up_since > left_at:
             return  # the suspicion predates the leave, or this agent started after the leave
-        since = departed.at - MARGIN
+        since = left_at - MARGIN
         informed = [other.name for other in self._cluster.up() if self._lists_as_left(other, name)]
         if not any(self._is_fault_free(each, since) for each in informed):
             return  # no unaffected host knew of the leave and could have passed it on
         if self._is_fault_free(name, since) and self._is_fault_free(host.name, since):
-            detail = f"{host.name} shows {name} failed, which sent its leave broadcast at {departed.at:.1f}"
+            detail = f"{host.name} shows {name} failed, which sent its leave broadcast at {left_at:.1f}"
             raise InvariantViolationError(LEAVE_IS_NOT_FAILURE, detail, now)
 
     def _lists_as_left(self, host: Host, name: str) -> bool:
