@@ -7,10 +7,10 @@ import sys
 from collections.abc import Callable
 from io import TextIOWrapper
 
+from gossip.system.signals import SIGNALLED
+
 INTERRUPTED = 130
 """Exit code after Ctrl-C."""
-SIGNALLED = 128
-"""What a shell adds to the number of the signal that ended a command."""
 
 
 def run_in_process(run: Callable[[], int]) -> int:

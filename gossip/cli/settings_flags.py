@@ -62,6 +62,7 @@ class SettingsCommand(SerfCommand):
         self._settings = settings
         self._without_flag = without_flag
         self._others = self.params
+        self.absent_flags = ABSENT_FLAGS
 
     def notes(self) -> Mapping[str, str]:
         """Return the section about the settings that have no flag."""
@@ -78,10 +79,6 @@ class SettingsCommand(SerfCommand):
         """Free the options for the settings, which would stay in an agent's memory, and run the command."""
         self.params = self._others
         return super().invoke(ctx)
-
-    def advice(self, flag: str) -> str:
-        """Return what to use instead of a Serf flag that is deliberately unsupported."""
-        return ABSENT_FLAGS.get(flag, "")
 
 
 def setting_flags(

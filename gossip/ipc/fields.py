@@ -28,10 +28,10 @@ def as_fields(message: object) -> Fields:
     if message is None:
         return {}
     if not isinstance(message, dict):
-        raise RemoteProtocolError(f"expected a map, got {_type_name(message)}")
+        raise RemoteProtocolError(f"expected a map, got {type(message).__name__}")
     for key in message:
         if type(key) is not str:
-            raise RemoteProtocolError(f"expected text as map key, got {_type_name(key)}")
+            raise RemoteProtocolError(f"expected text as map key, got {type(key).__name__}")
     return message
 
 
@@ -111,9 +111,5 @@ def _as_float(key: str, value: object) -> float:
     return _type_error(key, "a number", value)
 
 
-def _type_name(value: object) -> str:
-    return type(value).__name__
-
-
 def _type_error(key: str, expected: str, value: object) -> NoReturn:
-    raise RemoteProtocolError(f"{key} holds {_type_name(value)}: expected {expected}")
+    raise RemoteProtocolError(f"{key} holds {type(value).__name__}: expected {expected}")

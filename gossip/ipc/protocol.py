@@ -145,22 +145,19 @@ REQUEST_BODIES: Final[Mapping[str, type[RequestBody]]] = {
 }
 """The commands that have a request body, and the class of that body."""
 
-NO_MEMBERS, NO_JOINS, NO_STATS, NO_KEYS = MemberList(()), JoinCount(0), Stats({}), KeyReport()
-NO_EXPLANATION, NO_DIAGNOSIS, NO_OVERVIEW = Explanation(), Diagnosis(), Overview()
-NO_COORDINATE = FoundCoordinate(is_known=False)
 RESPONSE_BODIES: Final[Mapping[str, ResponseBody]] = {
-    Command.MEMBERS: NO_MEMBERS,
-    Command.MEMBERS_FILTERED: NO_MEMBERS,
-    Command.JOIN: NO_JOINS,
-    Command.STATS: NO_STATS,
-    Command.INSTALL_KEY: NO_KEYS,
-    Command.USE_KEY: NO_KEYS,
-    Command.REMOVE_KEY: NO_KEYS,
-    Command.LIST_KEYS: NO_KEYS,
-    Command.EXPLAIN: NO_EXPLANATION,
-    Command.GET_COORDINATE: NO_COORDINATE,
-    Command.DOCTOR: NO_DIAGNOSIS,
-    Command.OVERVIEW: NO_OVERVIEW,
+    Command.MEMBERS: MemberList(()),
+    Command.MEMBERS_FILTERED: MemberList(()),
+    Command.JOIN: JoinCount(0),
+    Command.STATS: Stats({}),
+    Command.INSTALL_KEY: KeyReport(),
+    Command.USE_KEY: KeyReport(),
+    Command.REMOVE_KEY: KeyReport(),
+    Command.LIST_KEYS: KeyReport(),
+    Command.EXPLAIN: Explanation(),
+    Command.GET_COORDINATE: FoundCoordinate(is_known=False),
+    Command.DOCTOR: Diagnosis(),
+    Command.OVERVIEW: Overview(),
     Command.RELOAD: ReloadResult(),
 }
 """The commands that have a response body, and the empty body that is sent along with an error."""
@@ -226,10 +223,9 @@ class RequestReader:
             RemoteProtocolError: the bytes are not a valid request. Close the connection without a response.
         """
         if self._header is None:
-            message = self._messages.next_object()
-            if message is None:
+            fields = _next_fields(self._messages)
+            if fields is None:
                 return None
-            fields = as_fields(message[0])
             if fields.get("Seq") is not None:
                 self._seq = number(fields, "Seq")
             self._header = text(fields, "Command"), self._seq
@@ -237,10 +233,10 @@ class RequestReader:
         kind = REQUEST_BODIES.get(command)
         body = None
         if kind is not None:
-            message = self._messages.next_object()
-            if message is None:
+            fields = _next_fields(self._messages)
+            if fields is None:
                 return None
-            body = kind.from_fields(as_fields(message[0]))
+            body = kind.from_fields(fields)
         self._header = None
         return IpcRequest(command, seq, body)
 
@@ -301,10 +297,9 @@ class ClientConversation:
                 sent.
         """
         if self._header is None:
-            message = self._messages.next_object()
-            if message is None:
+            fields = _next_fields(self._messages)
+            if fields is None:
                 return None
-            fields = as_fields(message[0])
             if "Seq" not in fields or "Error" not in fields:
                 raise RemoteProtocolError("response header lacks the Error or Seq field")
             self._header = number(fields, "Seq"), text(fields, "Error")
@@ -325,7 +320,7 @@ class ClientConversation:
         empty = RESPONSE_BODIES.get(command)
         body = None
         if empty is not None and error not in BODILESS_ERRORS:
-            fields = self._next_body()
+            fields = _next_fields(self._messages)
             if fields is None:
                 return None
             body = type(empty).from_fields(fields)
@@ -335,7 +330,7 @@ class ClientConversation:
         return IpcResponse(command, seq, error, body)
 
     def _next_record(self, seq: int) -> Pushed | None:
-        fields = self._next_body()
+        fields = _next_fields(self._messages)
         if fields is None:
             return None
         record = RECORDS[self._subscriptions[seq]].from_fields(fields)
@@ -343,9 +338,10 @@ class ClientConversation:
             del self._subscriptions[seq]
         return Pushed(seq, record)
 
-    def _next_body(self) -> Fields | None:
-        message = self._messages.next_object()
-        return None if message is None else as_fields(message[0])
+
+def _next_fields(messages: ObjectReader) -> Fields | None:
+    message = messages.next_object()
+    return None if message is None else as_fields(message[0])
 
 
 def _encode(fields: Fields) -> bytes:

@@ -41,11 +41,11 @@ def redacted_payload(payload: bytes) -> bytes:
     try:
         if kind == SerfMessageType.QUERY:
             return _redacted_encoded_query(payload)
-        decode_serf(payload)
+        message = decode_serf(payload)
     except RemoteProtocolError:
         return payload[:1]  # keep only the type byte, so that the message is still malformed on replay
-    if kind == SerfMessageType.QUERY_RESPONSE:
-        return _redacted_response(payload)
+    if isinstance(message, QueryResponse):
+        return encode_serf(replace(message, payload=_zeroed(message.payload))) if message.payload else payload
     if kind == SerfMessageType.RELAY:
         return _redacted_relay(payload)
     return payload[:1]
@@ -70,14 +70,6 @@ HIDDEN: dict[str, dict[str, Callable[..., object]]] = {
     "respond": {"query": redacted_query, "payload": _zeroed},
 }
 """The redaction function for each argument that may contain a key, by method name and argument name."""
-
-
-def _redacted_response(payload: bytes) -> bytes:
-    response = decode_serf(payload)
-    assert isinstance(response, QueryResponse)
-    return (
-        encode_serf(replace(response, payload=bytes(len(response.payload)))) if response.payload else payload
-    )
 
 
 def _redacted_relay(payload: bytes) -> bytes:

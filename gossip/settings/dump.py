@@ -7,7 +7,7 @@ from collections.abc import Container, Iterator
 
 from msgspec import Struct, to_builtins
 
-from gossip.settings.duration import Seconds, duration_text
+from gossip.settings.duration import duration_text
 from gossip.settings.merge import C, Merged
 from gossip.settings.setting import Implied, settings_of
 from gossip.text.toml_writer import inline_text
@@ -50,12 +50,7 @@ def _to_builtins(value: object) -> object:
         return {key: _to_builtins(entry) for key, entry in value.items()}
     if isinstance(value, str):
         return str(value)  # msgspec does not accept a subclass
-    return to_builtins(value, enc_hook=_encode_seconds)
-
-
-def _encode_seconds(value: object) -> object:
-    assert isinstance(value, Seconds)
-    return duration_text(value)
+    return to_builtins(value, enc_hook=duration_text)
 
 
 def _without_none(value: object) -> object:

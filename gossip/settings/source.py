@@ -5,7 +5,7 @@ and validates the values.
 """
 
 import re
-from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from os import PathLike, fspath
 from pathlib import Path
 from typing import NamedTuple
@@ -154,29 +154,21 @@ def foreign_variables(
     A variable that misspells none has "". It probably belongs to another program.
     """
     variables = _variables(kind, prefix, extra)
-    unknown = _unknown_variables(environ, variables, prefix, other_prefixes)
-    return {name: _intended_variable(name, variables, prefix) for name in unknown}
+    prefixed = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
+    return {
+        name: _intended_variable(name, variables, prefix)
+        for name in sorted(prefixed)
+        if name not in variables
+        and name not in FILE_VARIABLES
+        and not name.upper().startswith(other_prefixes)
+        and not _SERVICE_LINK.search(name)  # an orchestrator sets these for a service
+    }
 
 
 def _variables(kind: type[Struct], prefix: str, extra: Iterable[Declared]) -> dict[str, Declared]:
     """Return each variable with its setting."""
     items = (*extra, *settings_of(kind).values())
     return {variable: item for item in items for variable in item.variables(prefix)}
-
-
-def _unknown_variables(
-    environ: Mapping[str, str], variables: Container[str], prefix: str, other_prefixes: tuple[str, ...]
-) -> list[str]:
-    """Return the unknown variables with `prefix`, except those that an orchestrator sets for a service."""
-    prefixed = [name for given in environ if (name := bare(given)).upper().startswith(prefix)]
-    return sorted(
-        name
-        for name in prefixed
-        if name not in variables
-        and name not in FILE_VARIABLES
-        and not name.upper().startswith(other_prefixes)
-        and not _SERVICE_LINK.search(name)
-    )
 
 
 def _intended_variable(name: str, variables: Mapping[str, Declared], prefix: str) -> str:

@@ -23,13 +23,13 @@ def toml_text(table: Mapping[str, Value]) -> str:
 
 
 def _lines(table: Mapping[str, Value], path: str) -> list[str]:
-    plain = {key: value for key, value in table.items() if not _is_table(value) and not _is_tables(value)}
-    lines = [f"{_key(key)} = {inline_text(value)}" for key, value in plain.items()]
-    for key, value in table.items():
+    nested = {key: value for key, value in table.items() if isinstance(value, Mapping) or _is_tables(value)}
+    lines = [f"{_key(key)} = {inline_text(value)}" for key, value in table.items() if key not in nested]
+    for key, value in nested.items():
         name = f"{path}{_key(key)}"
         if isinstance(value, Mapping):
             lines += ["", f"[{name}]", *_lines(value, f"{name}.")]
-        elif _is_tables(value):
+        else:
             assert isinstance(value, list | tuple)
             for element in value:
                 lines += ["", f"[[{name}]]"]
@@ -37,12 +37,8 @@ def _lines(table: Mapping[str, Value], path: str) -> list[str]:
     return lines
 
 
-def _is_table(value: Value) -> bool:
-    return isinstance(value, Mapping)
-
-
 def _is_tables(value: Value) -> bool:
-    return isinstance(value, list | tuple) and bool(value) and all(map(_is_table, value))
+    return isinstance(value, list | tuple) and bool(value) and all(isinstance(v, Mapping) for v in value)
 
 
 def inline_text(value: Value) -> str:

@@ -26,7 +26,7 @@ def format_plan(response: dict[str, Any]) -> str:
         return "\n".join([*lines, "haproxy.cfg has this change, but HAProxy has not loaded it yet"])
     if not response["diff"]:
         return "\n".join([*lines, "No changes pending."])
-    return "\n".join([*lines, _escape_lines(response["diff"])])
+    return "\n".join([*lines, format_diff(response)])
 
 
 def format_history(response: dict[str, Any]) -> str:
@@ -44,10 +44,5 @@ def format_history(response: dict[str, Any]) -> str:
 
 
 def format_diff(response: dict[str, Any]) -> str:
-    """Return the diff, or an empty string if the files are equal."""
-    return _escape_lines(response["diff"])
-
-
-def _escape_lines(text: str) -> str:
-    """Escape the control characters in a file's text, except for newlines and tabs."""
-    return "\n".join("\t".join(map(printable, line.split("\t"))) for line in text.split("\n"))
+    """Return the diff, which may be empty. Control characters are escaped, except for newlines and tabs."""
+    return "\n".join("\t".join(map(printable, line.split("\t"))) for line in response["diff"].split("\n"))

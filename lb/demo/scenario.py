@@ -60,17 +60,17 @@ class DemoScenario:
         await self._start_load_balancer(nursery)
         await self._scale("start two web servers", 1, 2)
         start_load()
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
         await self._scale("start three more", 3, 4, 5)
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
         await self._deploy(DEPLOYED)
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
         await self._kill(f"web-{KILLED}")
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
         await self._leave(f"web-{LEAVING}")
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
         await self._add_serf_host(6)
-        await self._run_load_briefly()
+        await trio.sleep(STEP_INTERVAL)
 
     def problems(self) -> list[str]:
         """Return the problems that do not stop the scenario: rejected configurations and failed requests."""
@@ -171,10 +171,6 @@ class DemoScenario:
 
     def _forget_server(self, name: str) -> None:
         self.servers = tuple(server for server in self.servers if server != name)
-
-    async def _run_load_briefly(self) -> None:
-        """Let the load run for a moment."""
-        await trio.sleep(STEP_INTERVAL)
 
     async def _expect_servers(self) -> None:
         wanted = sorted(self.servers)

@@ -89,16 +89,14 @@ def _list_keys(rpc_addr: str, rpc_auth: str) -> None:
 
 def _change_key(command: Command, key: str, rpc_addr: str, rpc_auth: str) -> None:
     doing, done = PROGRESS_TEXTS[command]
-    with connected(rpc_addr, rpc_auth, doing=doing[:1].lower() + doing[1:]) as client:
+    with connected(rpc_addr, rpc_auth, doing=doing.lower()) as client:
         _warn_about_absent_members(client, MISSED_CHANGE[command])
         click.echo(f"==> {doing} on all members...")
         try:
             report = client.change_key(command, key)
         except KeyChangeError as error:
             _show_messages(error.report)
-            raise CommandFailedError(
-                f"Error {doing[:1].lower()}{doing[1:]}: {one_line(str(error))}"
-            ) from None
+            raise CommandFailedError(f"Error {doing.lower()}: {one_line(str(error))}") from None
     _show_messages(report)
     click.echo(f"==> Successfully {done}!")
 

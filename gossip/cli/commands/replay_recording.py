@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from gossip.cli.finite_range import FiniteRange
+from gossip.cli.commands.record import file_argument, until_option
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
 from gossip.cli.output import format_option, show_json
@@ -33,10 +33,8 @@ SHOWN_DIFFERENCES = 5
     exit_codes={1: "The replay differs from the recording, or cannot be run."},
 )
 @click.command(cls=SerfCommand)
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option(
-    "--until", type=FiniteRange(min=0), metavar="SECONDS", help="Stop this long after the first input."
-)
+@file_argument
+@until_option
 @click.option("--trace", is_flag=True, help="Print every input and its effects.")
 @format_option
 def replay_recording(*, file: Path, until: float | None, trace: bool, output_format: str) -> None:

@@ -10,7 +10,7 @@ from gossip.cli.output import format_option, show_json
 from gossip.cli.program import DONE
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.drain.health_query import HOST_HEALTH, HealthLine, Severity, worst_first
-from gossip.ipc.overview_bodies import Overview
+from gossip.ipc.overview_bodies import Overview, as_json_object
 from gossip.ipc.reload_bodies import RELOAD_REJECTED
 from gossip.text.escape import printable
 
@@ -84,7 +84,6 @@ def _as_text(
 def _as_json(
     cluster: Overview, source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
 ) -> dict[str, object]:
-    from gossip.ipc.overview_bodies import as_json_object
 
     return {
         "severity": lines[0].severity,
