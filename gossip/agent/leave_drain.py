@@ -3,26 +3,19 @@
 `gossip.drain.leave` makes the decisions. This module sends the queries, waits and logs.
 """
 
-from __future__ import annotations
-
 import logging
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 import trio
 
+from gossip.agent.node.driver import Driver
+from gossip.agent.queries import QueryRouter
 from gossip.drain.leave import LeaveProgress
 from gossip.errors import LocalProtocolError
-from gossip.serf.effects import QueryAnswered
+from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
 from gossip.serving.listening import listening
 from gossip.settings.duration import Seconds
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import QueryRouter
-    from gossip.serf.effects import Effect, QueryAcked, QueryFinished
 
 TIMEOUT_REMEDY = (
     "raise leave_timeout above the duration of your slowest request; in a container, also raise "

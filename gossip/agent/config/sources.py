@@ -119,9 +119,10 @@ def _resolve(config: AgentConfig, environ: Mapping[str, str]) -> AgentConfig:
     if not config.node_name:
         config = msgspec.structs.replace(config, node_name=os.uname().nodename)
     config = _with_all_tags(config)
+    has_key_from_file = config.encrypt_key and isinstance(config.encrypt_file, _LoadedPath)
     if _uses_unit_key(config, environ):
         config = _with_unit_key(config, environ)
-    elif config.encrypt_file and not _has_key_from_file(config):
+    elif config.encrypt_file and not has_key_from_file:
         config = _with_key_from_file(config)
     check_config(config)
     return config
@@ -204,10 +205,6 @@ def _with_unit_key(config: AgentConfig, environ: Mapping[str, str]) -> AgentConf
     if not keyed.encrypt_key:
         check_skipped_key_file(environ, is_required=bool(config.encrypt_file))
     return keyed
-
-
-def _has_key_from_file(config: AgentConfig) -> bool:
-    return bool(config.encrypt_key) and isinstance(config.encrypt_file, _LoadedPath)
 
 
 def _with_key_from_file(config: AgentConfig) -> AgentConfig:

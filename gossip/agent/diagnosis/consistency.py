@@ -8,24 +8,17 @@ own entry for that member, and the query does not reach event handlers. One quer
 response per member. Queries are sent one at a time, and only while a client keeps requesting the result.
 """
 
-from __future__ import annotations
+from collections.abc import Callable
 
-from typing import TYPE_CHECKING
-
+from gossip.agent.node.driver import Driver
+from gossip.agent.queries import QueryRouter
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.ipc.overview_bodies import Agreement, Disagreement
-from gossip.serf.effects import QueryAnswered
+from gossip.serf.effects import QueryAcked, QueryAnswered, QueryFinished
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import QueryRequest
 from gossip.serf.query_exchange import CONFLICT_QUERY
 from gossip.wire.query_codec import decode_conflict_status
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import QueryRouter
-    from gossip.serf.effects import QueryAcked, QueryFinished
 
 MAX_SUBJECTS = 4
 """Maximum number of members to compare: this agent and the members that changed most recently."""
@@ -45,7 +38,7 @@ GONE = (MemberStatus.LEFT, MemberStatus.FAILED)
 class _Question:
     """The peers' responses to one query. `status` is the subject's local status when the query was sent."""
 
-    def __init__(self, status: MemberStatus, now: float, before: _Question | None) -> None:
+    def __init__(self, status: MemberStatus, now: float, before: "_Question | None") -> None:
         self.status = status
         self.asked_at = now
         self.answers: dict[str, MemberStatus] = {}  # keyed by peer name

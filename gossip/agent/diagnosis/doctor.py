@@ -5,22 +5,23 @@ also sends the query ``_serf_ping``. Every Serf agent responds to these messages
 event handler.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from math import inf
 from random import sample
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import trio
 
 from gossip.agent.diagnosis.findings import Observations, PeerReport, diagnose, failed_deploys
 from gossip.agent.diagnosis.hold_history import hold_rows
+from gossip.agent.diagnosis.network_check import NetworkCheck
+from gossip.agent.node.driver import Driver
+from gossip.agent.queries import QueryRouter
 from gossip.errors import LocalProtocolError
 from gossip.ipc.doctor_bodies import Diagnosis
 from gossip.serf.effects import Effect, QueryAcked, QueryAnswered, QueryFinished
-from gossip.serf.members import MemberStatus
+from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.queries import QueryRequest
 from gossip.serf.query_exchange import PING_QUERY
 from gossip.serf.seeds import SeedKind
@@ -29,12 +30,6 @@ from gossip.swim.config import push_pull_delay
 from gossip.swim.effects import PathsChecked
 from gossip.swim.path_check import MAX_PATH_CHECKS
 from gossip.system.wall_clock import duration
-
-if TYPE_CHECKING:
-    from gossip.agent.diagnosis.network_check import NetworkCheck
-    from gossip.agent.node.driver import Driver
-    from gossip.agent.queries import QueryRouter
-    from gossip.serf.members import SerfMember
 
 MAX_PEERS = MAX_PATH_CHECKS
 """Maximum number of peers to check. In a larger cluster, the peers are a random sample."""

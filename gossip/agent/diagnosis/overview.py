@@ -3,28 +3,21 @@
 The snapshot is built on request from data that the agent keeps anyway, so it costs nothing when unused.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
+from collections.abc import Iterator
 from heapq import nlargest
 from statistics import median
-from typing import TYPE_CHECKING
 
 from gossip.agent.diagnosis.explain import convert_entry
 from gossip.agent.diagnosis.hold_history import hold_rows
+from gossip.agent.diagnosis.member_history import MemberHistory, MemberHistoryEntry
+from gossip.agent.node.driver import Driver
 from gossip.ipc.overview_bodies import ActiveSuspicion, Agreement, MemberOverview, Overview, TimelineEvent
-from gossip.serf.members import MemberStatus
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.node import SerfNode
+from gossip.swim.suspicion import Suspicion
 from gossip.system.wall_clock import WallClock
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from gossip.agent.diagnosis.member_history import MemberHistory, MemberHistoryEntry
-    from gossip.agent.node.driver import Driver
-    from gossip.serf.members import SerfMember
-    from gossip.serf.node import SerfNode
-    from gossip.swim.suspicion import Suspicion
 
 LATEST_EVENTS = 50
 """Maximum number of events in an overview."""
@@ -84,8 +77,6 @@ def _all_events(node: SerfNode, cases: MemberHistory) -> Iterator[tuple[str, Mem
 
     A live member without a history has only joined. Its join event is derived from the member list.
     """
-    from gossip.agent.diagnosis.member_history import MemberHistoryEntry
-
     for name, case in deque(cases, LATEST_EVENTS):
         for entry in case.entries:
             yield name, entry

@@ -144,7 +144,7 @@ class _Response(trio.abc.AsyncResource):
         """Send a GET request and read the response header.
 
         Raises:
-            RejectedError: the status is neither 200 nor 404.
+            EngineRejectedError: the status is neither 200 nor 404.
         """
         request = h11.Request(
             method="GET", target=target, headers=[("Host", "docker"), ("Connection", "close")]
@@ -205,7 +205,6 @@ class EngineEvents(trio.abc.AsyncResource):
 
     async def aclose(self) -> None:
         """Close the connection."""
-        """Close the stream."""
         await self._response.aclose()
 
     async def next_batch(self) -> Sequence[Event]:

@@ -10,52 +10,45 @@ this agent. With DNS rebinding, such a request has an unknown Host header. Other
 Both kinds are rejected.
 """
 
-from __future__ import annotations
-
 import hmac
 import re
 import socket
 import time
 from base64 import b64encode
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import cache, partial
 from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
 from time import thread_time
-from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
 import trio
 from msgspec.structs import replace
 
+from gossip.agent.agent import Agent, Section
 from gossip.agent.diagnosis.explain import explain_member
 from gossip.agent.diagnosis.overview import member_row, overview
 from gossip.agent.http.metrics import Metrics, count_departed
 from gossip.ipc.overview_bodies import as_json_object
-from gossip.serf.effects import MemberEvent
+from gossip.serf.effects import Effect, MemberEvent
 from gossip.serving.connection_limits import ConnectionLimits
 from gossip.serving.http_message import (
     JSON,
     Request,
     Response,
+    Routes,
     as_json,
     as_long_json,
     encode_json,
     error_response,
 )
 from gossip.serving.http_server import HttpServer
+from gossip.serving.listener import RpcListener
 from gossip.serving.log.exceptions import BugReporter
 from gossip.system.addresses import is_ip_address
 from gossip.system.wall_clock import WallClock
 from gossip.text.host_port import split_host_port
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
-
-    from gossip.agent.agent import Agent, Section
-    from gossip.serf.effects import Effect
-    from gossip.serving.http_message import Routes
-    from gossip.serving.listener import RpcListener
 
 EVENTS = "text/event-stream"
 MAX_READERS = 32

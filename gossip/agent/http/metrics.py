@@ -4,16 +4,14 @@ No label value comes from the network, so a peer cannot create new time series. 
 scrape time. Only the node's effects, such as member events, are counted here.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 from zlib import crc32
 
+from gossip.agent.agent import Agent, Section
 from gossip.agent.diagnosis.hold_history import hold_rows
 from gossip.drain.holds import Phase
 from gossip.ipc.departures import RECENT_DEPARTURE
@@ -30,16 +28,12 @@ from gossip.serf.effects import (
     SuspicionRefuted,
     UserEventReceived,
 )
-from gossip.serf.members import MemberStatus
+from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.node import SerfNode
 from gossip.serving.exposition import CONTENT_TYPE, Family, expose, single
 from gossip.serving.http_message import Request, Response
 from gossip.serving.log.handlers import dropped_lines
 from gossip.version import build
-
-if TYPE_CHECKING:
-    from gossip.agent.agent import Agent, Section
-    from gossip.serf.members import SerfMember
-    from gossip.serf.node import SerfNode
 
 DELAY_WINDOW = 60.0
 """The event loop delay metric reports the maximum over this many seconds."""

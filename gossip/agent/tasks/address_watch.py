@@ -12,18 +12,16 @@ import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 import trio
 
+from gossip.agent.agent import Agent
 from gossip.agent.node.advertise import is_routable, listens_on
 from gossip.agent.node.interfaces import UNSPECIFIED, default_interface, interface_addresses, source_towards
 from gossip.serf.seeds import SeedKind
 from gossip.system.addresses import WATCH_INTERVAL, Row, WatchedAddress, is_ipv6
 from gossip.wire.address import Address
-
-if TYPE_CHECKING:
-    from gossip.agent.agent import Agent
 
 SAFETY_INTERVAL = 30.0
 """Maximum seconds of one wait. A sandbox may accept the subscription and never send a report."""
@@ -37,7 +35,7 @@ MAX_ROUTE_LOOKUPS = 32
 AddressReader = Callable[[], Iterable[Row]]
 
 
-async def watch_machine_address(agent: "Agent") -> None:
+async def watch_machine_address(agent: Agent) -> None:
     """Run `watch_address` with this machine's addresses."""
     bound = agent.driver.transport.bound.host
 
@@ -49,7 +47,7 @@ async def watch_machine_address(agent: "Agent") -> None:
 
 
 async def watch_address(
-    agent: "Agent",
+    agent: Agent,
     addresses: AddressReader,
     wait_for_change: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
 ) -> None:
@@ -96,14 +94,14 @@ async def watch_address(
         agent.abort(f"it has lost its address, and no peer reaches it at {watched.host}", EXIT_MOVED)
 
 
-def _was_reached(agent: "Agent", since: float, present: Iterable[Row]) -> bool:
+def _was_reached(agent: Agent, since: float, present: Iterable[Row]) -> bool:
     """Return whether a valid datagram from another machine has arrived after the time `since`."""
     symptoms, local = agent.driver.symptoms, {host for _, host in present}
     arrivals = (*symptoms.datagrams.items(), *symptoms.unknown_sources.values())
     return any(at > since and source.host not in local for source, at in arrivals)
 
 
-def _sources_towards_peers(agent: "Agent", *, ipv6: bool) -> set[str]:
+def _sources_towards_peers(agent: Agent, *, ipv6: bool) -> set[str]:
     """Return the local addresses of one family at which the routes to seeds and other members start."""
     node = agent.driver.node
     peers = [to for seed in node.seeds.of_kind(*SeedKind) for to in node.seeds.addresses(seed)]

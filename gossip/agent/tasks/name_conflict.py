@@ -8,8 +8,10 @@ the agent that started later stops.
 
 import logging
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+import trio
+
+from gossip.agent.agent import Agent
 from gossip.errors import LocalProtocolError, RemoteProtocolError
 from gossip.serf.effects import Effect
 from gossip.serf.queries import QueryRequest
@@ -18,18 +20,13 @@ from gossip.swim.effects import NameConflict
 from gossip.wire.address import Address, unpack_address
 from gossip.wire.query_codec import decode_conflict_response
 
-if TYPE_CHECKING:
-    import trio
-
-    from gossip.agent.agent import Agent
-
 log = logging.getLogger("gossip.agent")
 
 
 class NameConflictVote:
     """Starts a vote when another agent uses this agent's name. Only one vote runs at a time."""
 
-    def __init__(self, agent: "Agent", nursery: "trio.Nursery") -> None:
+    def __init__(self, agent: Agent, nursery: trio.Nursery) -> None:
         self._agent = agent
         self._nursery = nursery
         self._is_voting = False
