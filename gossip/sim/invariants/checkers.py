@@ -103,12 +103,18 @@ class AgentStarts(Struct):
     others: dict[str, tuple[int, float]]  # for each running host: its `life` and its local time at `first`
 
 
-class AddressRecord(Struct, frozen=True):
+class Row(Struct, frozen=True):
     """A copy of a row of the SWIM member table. `member` refers to the live row, which keeps changing."""
 
     member: Member
+    incarnation: int
+    state: MemberState
     address: Address
-    is_gone: bool
+    meta: bytes
+
+    def __str__(self) -> str:
+        """Return the state, incarnation and address for an error message."""
+        return f"{self.state.name.lower()} at incarnation {self.incarnation} and {self.address}"
 
 
 class AddressChangeChecker(Observer):
@@ -117,7 +123,7 @@ class AddressChangeChecker(Observer):
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._agents: dict[tuple[str, Address], AgentStarts] = {}
-        self._seen: dict[tuple[str, str], AddressRecord] = {}
+        self._seen: dict[tuple[str, str], Row] = {}
 
     def started(self, host: Host, now: float) -> None:
         """Record the agent's address and start time, and discard the rows recorded for its previous run."""
@@ -141,11 +147,12 @@ class AddressChangeChecker(Observer):
             if member is None:
                 continue
             before = self._seen.get((host.name, name))
-            self._seen[host.name, name] = AddressRecord(member, member.address, member.is_gone)
+            row = Row(member, member.incarnation, member.state, member.address, member.alive.meta)
+            self._seen[host.name, name] = row
             if before is not None and before.member is member and before.address != member.address:
                 self._check(host, before, now)
 
-    def _check(self, host: Host, before: AddressRecord, now: float) -> None:
+    def _check(self, host: Host, before: Row, now: float) -> None:
         name, address = before.member.name, before.member.address
         detail = f"{host.name} moved {name} from {before.address} to {address}"
         old, new = self._agents.get((name, before.address)), self._agents.get((name, address))
@@ -156,7 +163,7 @@ class AddressChangeChecker(Observer):
         life, began = new.others.get(host.name, (0, 0.0))
         if life != host.life:
             return  # the observing agent started after the moved one, so its local time was not recorded
-        timeouts = PROBE_TIMEOUTS_IF_GONE if before.is_gone else PROBE_TIMEOUTS_IF_ALIVE
+        timeouts = PROBE_TIMEOUTS_IF_GONE if before.state >= MemberState.DEAD else PROBE_TIMEOUTS_IF_ALIVE
         minimum = timeouts * self._cluster.config.swim.probe_timeout
         took = now + host.offset - began
         if took < minimum - TIME_TOLERANCE:
@@ -180,20 +187,6 @@ def all_checkers(cluster: Cluster) -> list[Observer]:
         PacketRateChecker(cluster),
         LeaveChecker(cluster),
     ]
-
-
-class Row(Struct, frozen=True):
-    """A copy of a row of the SWIM member table. `member` refers to the live row, which keeps changing."""
-
-    member: Member
-    incarnation: int
-    state: MemberState
-    address: Address
-    meta: bytes
-
-    def __str__(self) -> str:
-        """Return the state, incarnation and address for an error message."""
-        return f"{self.state.name.lower()} at incarnation {self.incarnation} and {self.address}"
 
 
 class PrecedenceChecker(Observer):

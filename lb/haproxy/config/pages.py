@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from gossip.errors import ConfigError
-from gossip.system.safe_read import decode_text, read_bounded
+from gossip.system.safe_read import read_text
 from lb.haproxy.config.parser import Section
 
 MAX_PAGE_BYTES = 15_000
@@ -28,11 +28,7 @@ def read_page(path: str, setting: str) -> str:
     Raises:
         ConfigError: the file cannot be read, is empty, is too large, or is not text.
     """
-    content = read_bounded(Path(path), setting)
-    try:
-        text = decode_text(content)
-    except ValueError as error:
-        raise ConfigError(f"cannot read {setting} {path}: {error}") from None
+    text = read_text(Path(path), setting)
     size = len(text.encode())
     if not text.strip() or "\0" in text:
         raise ConfigError(f"{setting} {path} is empty or is not text: write the page as HTML")

@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 from ipaddress import ip_address
+from itertools import takewhile
 
 from msgspec import Struct
 
@@ -142,12 +143,7 @@ def split_words(line: str) -> tuple[str, ...]:
     """Split a line into words, keeping quotes and escapes and dropping any comment."""
     if not _NOT_PLAIN.search(line):
         return tuple(line.split())
-    words: list[str] = []
-    for found in _WORD.finditer(line):
-        if found[0].startswith("#"):
-            break
-        words.append(found[0])
-    return tuple(words)
+    return tuple(takewhile(lambda word: not word.startswith("#"), _WORD.findall(line)))
 
 
 def unquoted(word: str) -> str:
@@ -157,10 +153,7 @@ def unquoted(word: str) -> str:
 
 def sections(content: bytes, file: str = "") -> tuple[Section, ...]:
     """Return the sections of a file, in order."""
-    return tuple(_sections(content, file))
-
-
-def _sections(content: bytes, file: str) -> Iterator[Section]:
+    found = []
     keyword, name, lines, header = "", "", list[Line](), Line(0, "", ())
     texts = content.decode("utf-8", "replace").split("\n")
     unknown = _unknown_headers(texts)
@@ -168,14 +161,15 @@ def _sections(content: bytes, file: str) -> Iterator[Section]:
         words = split_words(text)
         if words and (words[0] in SECTIONS or number in unknown):
             if keyword or lines:
-                yield Section(keyword, name, tuple(lines), header)
+                found.append(Section(keyword, name, tuple(lines), header))
             is_unnamed = len(words) < 2 or (words[0] == "defaults" and words[1] == "from" and len(words) == 3)
             keyword, name, lines = words[0], "" if is_unnamed else unquoted(words[1]), []
             header = Line(number, text, words, file)
         elif words:
             lines.append(Line(number, text, words, file))
     if keyword or lines:
-        yield Section(keyword, name, tuple(lines), header)
+        found.append(Section(keyword, name, tuple(lines), header))
+    return tuple(found)
 
 
 def _unknown_headers(texts: list[str]) -> frozenset[int]:

@@ -15,6 +15,7 @@ from itertools import chain, pairwise
 
 from msgspec import Struct
 
+from gossip.text.phrases import counted
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
 from lb.haproxy.render.render_config import STRICT_KEYWORD, STRICT_REASON, RenderConfig
@@ -38,34 +39,28 @@ _REDUNDANT = frozenset((*_TEMPLATE_LINES, *(line for option in OPTIONS for line 
 """Lines that the template already contains."""
 _REPLACED_DEFAULTS = (
     *(option.words for option in OPTIONS if "srvtcpka" not in option.words),  # the operator may turn it off
-    *(
-        ("default-server",),
-        ("balance",),
-        ("load-server-state-from-file",),
-        ("option", "idle-close-on-response"),
-    ),
+    ("default-server",),
+    ("balance",),
+    ("load-server-state-from-file",),
+    ("option", "idle-close-on-response"),
 )
 _REFERENCE_KEYWORDS = (
-    *(
-        "default_backend",
-        "use_backend",
-        "errorfiles",
-        "mailers",
-        "peers",
-        "resolvers",
-        "table",
-        "cache",
-        "profile",
-    ),
-    *(
-        "cache-use",
-        "cache-store",
-        "use-fcgi-app",
-        "fcgi-app",
-        "healthcheck",
-        "httpclient.resolvers.id",
-        "acme",
-    ),
+    "default_backend",
+    "use_backend",
+    "errorfiles",
+    "mailers",
+    "peers",
+    "resolvers",
+    "table",
+    "cache",
+    "profile",
+    "cache-use",
+    "cache-store",
+    "use-fcgi-app",
+    "fcgi-app",
+    "healthcheck",
+    "httpclient.resolvers.id",
+    "acme",
 )
 """Keywords that are followed by the name of a section."""
 _REFERENCE = re.compile(r"(?:ring@|backend@|\()([A-Za-z0-9_.:-]+)")
@@ -171,9 +166,8 @@ def _reference(words: tuple[str, ...], dropped: Mapping[str, Section]) -> str:
 
 
 def _describe(section: Section) -> str:
-    count = len(section.lines)
     name = str(section) or "the lines above the first section"
-    return f"{name}, {count} line{'' if count == 1 else 's'}"
+    return f"{name}, {counted(len(section.lines), 'line')}"
 
 
 def _classify(keyword: str, line: Line, admin_socket: str) -> Mapping[str, str] | str:

@@ -94,8 +94,7 @@ def keep_accepted(adoption: ImportResult, refuse: Callable[[Carried], str]) -> I
 _Part = tuple[str, ...]
 
 
-def _joined(parts: Iterable[_Part]) -> Carried:
-    parts = list(parts)
+def _joined(parts: list[_Part]) -> Carried:
     return Carried(
         settings={part[1]: part[2] for part in parts if part[0] == "settings"},
         global_lines=tuple(part[1] for part in parts if part[0] == "global"),
