@@ -37,7 +37,7 @@ TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts
 soak-ten-hosts:
 	$(SOAK) $(TEN_HOSTS)
 
-soak-tests: .haproxy/3.0/haproxy
+soak-tests: .haproxy/3.0/haproxy .haproxy/3.4/haproxy
 	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
 
 SHARE ?= $(shell git rev-list --count HEAD)

@@ -232,6 +232,8 @@ class Load:
             return [exchange for exchange in self.exchanges[first:] if exchange.sent >= now]
 
         seconds = 60 + count / sum(traffic.rate for traffic in self._traffic)
+        # Scanning thousands of exchanges again and again would slow down the clients' thread.
+        eventually(lambda: len(self.exchanges) >= first + count, seconds, f"{count} more requests")
         eventually(lambda: len(later()) >= count, seconds, f"{count} more requests")
         return later()
 

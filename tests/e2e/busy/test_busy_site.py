@@ -7,7 +7,8 @@ from tests.e2e.busy.grid import Cell, Change, Event, pairwise_cells
 from tests.e2e.busy.trial import FULL_SIZE, SMALL_SIZE, Trial
 from tests.e2e.departures.grid import Cookie, cases
 
-pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(600)]
+# The full site needs a core for its clients. This timeout keeps that site out of `make soak-share`.
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(1200)]
 
 QUICK_CELLS = [
     Cell(Change.SETTING, Event.STOP),
