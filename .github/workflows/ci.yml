@@ -16,7 +16,8 @@ jobs:
   test:
     # The tests need apt, passwordless sudo and Docker. GitHub's Ubuntu runners have all three.
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 60 || 360 }}
+    # `.ci/run` takes up to an hour on two cores, and a shared runner can be much slower.
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 120 || 360 }}
     steps:
       - uses: actions/checkout@v4
         with:
