@@ -19,7 +19,7 @@ TOGETHER := $(MAKE) --no-print-directory --jobs --keep-going
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*##/\t/' | expand -t 18
 
-demo: $(VENV)/ready  ## watch HAProxy follow a real gossip cluster (90 s at most); needs only Python and HAProxy
+demo: $(BIN)/gossip-lb  ## watch HAProxy follow a real gossip cluster (90 s at most); needs only Python and HAProxy
 	@[ "$$(uname)" != Linux ] || command -v haproxy >/dev/null || \
 	  { $(UNPACK) haproxy && { $(UNPACK) serf || echo "The demo runs without Serf."; }; }
 	$(BIN)/gossip-lb demo $(ARGS)
@@ -115,11 +115,16 @@ page-peers: $(VENV)/ready
 	@$(UNPACK) prometheus
 	$(BIN)/pip install -q --require-hashes -r requirements/page.lock
 
-$(VENV)/ready: requirements/dev.lock pyproject.toml
+# The programs, with only the libraries that the demo needs. `make lock` derives demo.lock from these two files.
+$(BIN)/gossip-lb: requirements/dev.lock pyproject.toml
 	@echo "Installing Python packages into $(VENV) ..."
 	@$(PYTHON) -m venv --clear $(VENV) >/dev/null 2>&1 || { $(INSTALL) python3-venv && $(PYTHON) -m venv --clear $(VENV); }
-	@$(BIN)/pip install -q --no-compile --use-pep517 --require-hashes -r requirements/dev.lock
+	@$(BIN)/pip install -q --no-compile --use-pep517 --require-hashes -r requirements/demo.lock
 	@$(BIN)/pip install -q --no-deps -e .
+
+$(VENV)/ready: $(BIN)/gossip-lb
+	@echo "Adding the test tools to $(VENV) ..."
+	@$(BIN)/pip install -q --no-compile --use-pep517 --require-hashes -r requirements/dev.lock
 	@touch $@
 
 $(BIN)/uv: $(VENV)/ready
@@ -137,6 +142,7 @@ lock: $(BIN)/uv  ## resolve the lock files anew from pyproject.toml
 	$(call RESOLVE_INTERPRETER,linux-64) >deploy/package/interpreter-amd64.lock
 	$(call RESOLVE_INTERPRETER,linux-aarch64) >deploy/package/interpreter-arm64.lock
 	$(RESOLVE) --extra lb -c requirements/dev.lock pyproject.toml -o images/requirements.lock
+	$(RESOLVE) --extra lb --extra pretty -c requirements/dev.lock pyproject.toml -o requirements/demo.lock
 	$(RESOLVE) --upgrade --group page -c requirements/dev.lock -o requirements/page.lock
 	$(RESOLVE) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock
 	$(RESOLVE) --upgrade --group fuzz -c requirements/dev.lock -o requirements/fuzz.lock
