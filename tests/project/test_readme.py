@@ -21,17 +21,29 @@ def is_free(host: str) -> bool:
     return not accepts_connections(host, 7373)
 
 
+def pause_until(pattern: str) -> str:
+    """Return a command that replaces the reader's pause before the next line."""
+    return f"until gossip members | grep -q '{pattern}'; do sleep 0.5; done"
+
+
 @pytest.mark.system
 @pytest.mark.skipif(not is_free("127.0.0.1"), reason="AN AGENT IS RUNNING on 127.0.0.1:7373")
-def test_the_session_of_two_agents_prints_what_it_shows() -> None:
-    commands, shown = session_of(INSTALL)
+def test_the_session_of_two_agents_prints_what_it_shows(tmp_path: Path) -> None:
+    (activate, first, second, members, kill, members_later, leave), shown = session_of(README, "gossip")
+    (tmp_path / ".venv").symlink_to(sys.prefix)
+    script = [
+        *(activate, first, pause_until("web-1.*alive")),
+        *(second, pause_until("web-2.*alive"), members),
+        *(kill, pause_until("web-2.*failed"), members_later),
+        *(leave, "wait %1"),
+    ]
     done = subprocess.run(
-        ["bash", "-c", "\n".join([*commands, "wait %1"])],
+        ["timeout", "100", "bash", "-c", "\n".join(script)],  # a timeout ends the agents too
+        cwd=tmp_path,
         capture_output=True,
         text=True,
-        timeout=100,
         check=False,
-        env={"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"},
+        env={"PATH": "/usr/bin:/bin"},
     )
     assert [line.rstrip() for line in done.stdout.splitlines()] == shown
 
@@ -57,6 +69,18 @@ def test_every_make_target_in_the_readme_exists() -> None:
     assert {"demo", "test", "bench"} <= set(targets)
     makefile = "".join(file.read_text() for file in (ROOT / "Makefile", *ROOT.glob("make/*.mk")))
     assert [target for target in targets if not re.search(rf"^{target}:", makefile, re.MULTILINE)] == []
+
+
+def locked_versions(path: str) -> set[str]:
+    return set(re.findall(r"^\S+==\S+", (ROOT / path).read_text(), re.MULTILINE))
+
+
+@pytest.mark.needs("make")
+def test_the_demo_installs_the_programs_libraries_in_the_tested_versions() -> None:
+    commands = subprocess.check_output(["make", "--dry-run", "--always-make", "demo"], cwd=ROOT, text=True)
+    (lock,) = re.findall(r"--require-hashes -r (\S+)", commands)
+    assert locked_versions("images/requirements.lock") <= locked_versions(lock)
+    assert locked_versions(lock) < locked_versions("requirements/dev.lock")
 
 
 def sections(page: Path) -> set[str]:

@@ -15,8 +15,8 @@ def blocks_of(page: Path, section: str) -> list[list[str]]:
     return [dedent(block).strip().splitlines() for block in re.findall(r"```sh\n(.*?)```", text, re.DOTALL)]
 
 
-def session_of(page: Path) -> tuple[list[str], list[str]]:
-    """Return the commands of the page's only terminal session, and the lines that it shows as output."""
-    (text,) = re.findall(r"```console\n(.*?)```", page.read_text(), re.DOTALL)
+def session_of(page: Path, heading: str) -> tuple[list[str], list[str]]:
+    """Return the commands of the first terminal session after `heading`, and the lines of their output."""
+    text, *_ = re.findall(r"```console\n(.*?)```", page.read_text().partition(f"# {heading}\n")[2], re.DOTALL)
     lines = text.splitlines()
     return [line[2:] for line in lines if line.startswith("$ ")], [x for x in lines if not x.startswith("$ ")]

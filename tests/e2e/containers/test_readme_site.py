@@ -57,7 +57,9 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
         assert len(names) == 3
         eventually(lambda: serving() == names, 120, "all web containers serve")
 
-        commands, shown = session_of(README)
+        members, shown_members = session_of(README, "List its members")
+        status, shown_status = session_of(ROOT / "docs/howto/compose.md", "Check the servers")
+        commands, shown = members + status, shown_members + shown_status
         printed = []
 
         def prints_what_is_shown():
