@@ -6,6 +6,7 @@ metadata:
   labels: {app.kubernetes.io/name: haproxy, app.kubernetes.io/part-of: gossip}
 spec:
   replicas: 2
+  minReadySeconds: 25 # a rollout waits until the provider's health check has found the new pod's node
   strategy:
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
   selector:
@@ -16,7 +17,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 50 # includes the preStop hook
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: haproxy
@@ -33,19 +34,20 @@ spec:
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
           # Passes once the pod has joined the cluster, so that a wrong seed or key replaces no working pod.
           startupProbe:
-            exec: {command: [gossip, ready]}
+            exec: {command: [sh, -c, healthcheck && gossip ready]}
             periodSeconds: 2
-            timeoutSeconds: 15
+            timeoutSeconds: 60
             failureThreshold: 150
+          # An unready pod loses its clients. So this probe needs neither gossip-lb nor CPU time in the pod.
           readinessProbe:
-            exec: {command: [healthcheck]}
+            tcpSocket: {port: http}
             periodSeconds: 2
-            timeoutSeconds: 5 # the check itself may take 2 s
+            timeoutSeconds: 5
           lifecycle:
             preStop:
-              # Kubernetes updates the endpoints while the pod stops. Keep serving until no more traffic
-              # arrives.
-              exec: {command: [sleep, "5"]}
+              # With `externalTrafficPolicy: Local`, the provider sends clients to this node until its health
+              # check has failed. This delay covers two checks that are 10 s apart.
+              exec: {command: [sleep, "25"]}
           resources:
             requests: {cpu: 200m, memory: 96Mi}
             limits: {memory: 512Mi}
@@ -56,6 +58,13 @@ spec:
           volumeMounts:
             - {name: key, mountPath: /etc/gossip, readOnly: true}
             - {name: run, mountPath: /run}
+      # If all nodes have the label topology.kubernetes.io/zone, repeat this constraint with that key.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # with DoNotSchedule, one full node would block scaling and rollouts
+          labelSelector: {matchLabels: {app.kubernetes.io/name: haproxy}}
+          matchLabelKeys: [pod-template-hash] # ignores the pods that a rollout is about to delete
       volumes:
         - name: key
           secret: {secretName: gossip-key, defaultMode: 0440, items: [{key: key, path: key}]}
@@ -78,5 +87,6 @@ metadata:
   name: haproxy
 spec:
   minAvailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow # otherwise unready pods block `kubectl drain`
   selector:
     matchLabels: {app.kubernetes.io/name: haproxy}

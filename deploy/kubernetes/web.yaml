@@ -38,7 +38,7 @@ spec:
           startupProbe:
             exec: {command: [gossip, info, -rpc-addr, "unix:/run/gossip/rpc.sock"]}
             periodSeconds: 1
-            timeoutSeconds: 5
+            timeoutSeconds: 60 # a busy node would otherwise kill and repeat the command, which keeps the node busy
             failureThreshold: 30
           resources:
             requests: {cpu: 20m, memory: 48Mi}
@@ -63,7 +63,7 @@ spec:
             exec:
               command: [/opt/gossip/bin/gossip, ready, --remember, --check=/healthz, "--rpc-addr=unix:/run/gossip/rpc.sock"]
             periodSeconds: 10
-            timeoutSeconds: 20
+            timeoutSeconds: 60
           lifecycle:
             preStop:
               # The agent leaves first, and the load balancers drain the pod. Only then does the web server
@@ -75,6 +75,13 @@ spec:
           securityContext: *hardened
           volumeMounts:
             - {name: run, mountPath: /run/gossip}
+      # If all nodes have the label topology.kubernetes.io/zone, repeat this constraint with that key.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway # with DoNotSchedule, one full node would block scaling and rollouts
+          labelSelector: {matchLabels: {app.kubernetes.io/name: web}}
+          matchLabelKeys: [pod-template-hash] # ignores the pods that a rollout is about to delete
       volumes:
         - name: key
           secret: {secretName: gossip-key, defaultMode: 0440, items: [{key: key, path: key}]}
@@ -87,5 +94,6 @@ metadata:
   name: web
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow # otherwise unready pods block `kubectl drain`
   selector:
     matchLabels: {app.kubernetes.io/name: web}
