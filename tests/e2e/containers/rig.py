@@ -96,6 +96,11 @@ class DockerHost:
         return self._namespaces is not None
 
     @property
+    def pid(self) -> str:
+        """The ID that the host's process 1 has on this machine."""
+        return self._namespaces.pid
+
+    @property
     def login(self) -> list[str]:
         """The prefix that runs a command on this host, with none of the test's variables."""
         enter = self._namespaces.enter("net", "mount", "uts", "pid")
@@ -281,6 +286,25 @@ class Rig:
         script = f'{ssh}\nsudo() {{ "$@"; }}\ncd {directory}\n{commands}'
         env = {"HOME": str(directory.parent), "DOCKER_CONFIG": docker_config} | host.builder_variables
         return run([*host.client, "sh", "-ec", script], env=env, timeout=timeout)
+
+
+@contextmanager
+def cut_off(pid: int | str) -> Iterator[None]:
+    """Drop all IP packets on eth0 of the host to which the process `pid` belongs. The host keeps running.
+
+    ARP still works, as in a cloud's network. So no error tells a peer that the host is gone.
+    """
+    iptables = ["nsenter", f"--target={pid}", "--net", "iptables", "--wait", "--table=mangle"]
+
+    def change_rules(action: str) -> None:
+        run([*iptables, action, "PREROUTING", "-i", "eth0", "-j", "DROP"])
+        run([*iptables, action, "POSTROUTING", "-o", "eth0", "-j", "DROP"])
+
+    change_rules("--insert")
+    try:
+        yield
+    finally:
+        change_rules("--delete")
 
 
 def _remove_cgroups(host: DockerHost) -> None:

@@ -27,6 +27,7 @@ def test_pods_are_not_ready_before_they_have_joined(images: Images, new_site) ->
     ):
         probes = {balancer: probe("haproxy", "startupProbe"), web: probe("web", "readinessProbe")}
         eventually(lambda: balancer.members() and web.members(), what="both agents run")
+        eventually(lambda: balancer.execute("healthcheck") == "", what="HAProxy listens")
         for container, command in probes.items():
             with pytest.raises(EngineError, match="has not joined any other member"):
                 container.execute(*command)

@@ -16,6 +16,7 @@ import yaml
 from gossip.agent.config.sources import load_config
 from lb.settings.loader import load_lb_config
 from tests.e2e.containers.clusters.node import PATH
+from tests.e2e.containers.clusters.provider import NOTICE_TIME
 from tests.e2e.https.manual import blocks
 from tests.support.paths import ROOT
 
@@ -145,6 +146,39 @@ def test_kubernetes_page_turns_on_the_soak_and_the_http_check_of_the_readiness_p
     config = load_lb_config({}, tmp_path / "lb.toml", environ)
     probe = found["web"]["readinessProbe"]["exec"]["command"]
     assert {f"--check={config.health_check}", "--soak=10s"} <= set(probe)
+
+
+@NEEDS_KUBECTL
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+def test_deleted_load_balancer_outlasts_the_provider_and_then_finishes_its_requests(tmp_path, kind):
+    text = blocks("howto/kubernetes.md", "Start the site")[0]
+    if kind == "StatefulSet":
+        text += blocks("howto/kubernetes.md", "Serve HTTPS")[0]
+    spec = kustomized(tmp_path, text)[kind, "haproxy"]["spec"]
+    pod = spec["template"]["spec"]
+    (container,) = pod["containers"]
+    delay = int(container["lifecycle"]["preStop"]["exec"]["command"][-1])
+    variables = {item["name"]: item.get("value") for item in container["env"]}
+    stop_timeout = int(variables["GOSSIP_LB_STOP_TIMEOUT"].removesuffix("s"))
+    assert delay > NOTICE_TIME
+    assert spec["minReadySeconds"] > NOTICE_TIME
+    assert pod["terminationGracePeriodSeconds"] > delay + stop_timeout
+
+
+@pytest.mark.parametrize("name", ["web", "haproxy"])
+def test_pods_are_spread_and_block_neither_a_rollout_nor_a_drain(name):
+    deployment, *_, budget = (each["spec"] for each in documents(DEPLOY / f"kubernetes/{name}.yaml"))
+    (spread,) = deployment["template"]["spec"]["topologySpreadConstraints"]
+    assert spread["labelSelector"] == deployment["selector"]
+    assert spread["whenUnsatisfiable"] == "ScheduleAnyway"
+    assert budget["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
+
+
+def test_probes_tolerate_a_node_that_is_short_of_cpu():
+    found = containers([pod["spec"] for pod in pods()])
+    probes = [value for each in found.values() for key, value in each.items() if key.endswith("Probe")]
+    assert min(probe["timeoutSeconds"] for probe in probes if "exec" in probe) >= 60
+    assert "exec" not in found["haproxy"]["readinessProbe"]
 
 
 def nomad_groups(folder: Path, variables: str) -> list[dict]:

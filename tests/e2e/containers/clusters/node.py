@@ -8,6 +8,8 @@ import os
 import shlex
 import shutil
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.e2e.containers.engine import ROOT, SHOWN_LOG_LINES, run
@@ -95,6 +97,17 @@ class Node(DockerHost):
         """Kill the daemon that `start` has started with `program`."""
         self.sh(f"kill -KILL $(cat {self.folder}/{program}.pid)")
 
+    @contextmanager
+    def cpu_limit(self, cores: float) -> Iterator[None]:
+        """Let the node's containers, their runtime and the orchestrator's agent share this many cores."""
+        cgroup = CGROUPS / "cpu" / self.cgroup
+        period = int((cgroup / "cpu.cfs_period_us").read_text())
+        (cgroup / "cpu.cfs_quota_us").write_text(str(round(cores * period)))
+        try:
+            yield
+        finally:
+            (cgroup / "cpu.cfs_quota_us").write_text("-1")
+
     def build_pause_image(self) -> None:
         self.sh(f"""
             cd {self.folder}
@@ -105,7 +118,7 @@ class Node(DockerHost):
         super().show_logs()
         for log in (
             *self.folder.glob("*.log"),
-            *Path(f"/proc/{self._namespaces.pid}/root/var").glob("log/pods/*/*/*.log"),
+            *Path(f"/proc/{self.pid}/root/var").glob("log/pods/*/*/*.log"),
         ):
             lines = log.read_text(errors="replace").splitlines()[-SHOWN_LOG_LINES:]
             sys.stdout.write("\n".join([f"--- {log} on {self.name}", *lines, ""]))

@@ -1,4 +1,4 @@
-"""Nomad on two nodes, and the site of docs/howto/nomad.md. The first node is also the server."""
+"""Nomad, and the site of docs/howto/nomad.md. The first node is also the server."""
 
 import json
 from collections.abc import Iterator
@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tests.e2e.containers.clusters.node import CNI_PLUGINS, PAUSE_IMAGE, Node
-from tests.e2e.containers.clusters.site import REPLICAS, Site
+from tests.e2e.containers.clusters.site import BALANCERS, REPLICAS, Site
 from tests.e2e.containers.swarm import wait_until
 
 # Nomad must not look for a cloud, Consul, Vault or a newer version.
@@ -71,6 +71,10 @@ class NomadSite(Site):
     node_numbers = (1, 2)
     programs = ("nomad",)
 
+    @property
+    def addresses(self) -> list[str]:
+        return [node.address for node in self.nodes[:BALANCERS]]
+
     def start_cluster(self) -> None:
         self.rig.on_all_hosts(self._start_agent)
         for node in self.nodes:
@@ -92,7 +96,14 @@ class NomadSite(Site):
         node.start("nomad agent -config nomad.hcl", manages_cgroups=True)
 
     def push_command(self) -> str:
-        return f"command docker save $2 | command docker -H unix://{self.nodes[1].socket} load -q"
+        loads = (f"command docker -H unix://{node.socket} load -q" for node in self.nodes[1:])
+        return " && ".join(f"command docker save $2 | {load}" for load in loads)
+
+    def start(self) -> None:
+        if len(self.nodes) > BALANCERS:
+            constraint, _ = self.blocks("Drain a client")
+            self.edit('group "haproxy" {\n', rf"\g<0>{constraint}", "site/site.nomad.hcl")
+        super().start()
 
     def api(self, path: str) -> Any:
         return json.loads(self.type(f"curl -fsS $NOMAD_ADDR/v1/{path}"))
@@ -107,6 +118,10 @@ class NomadSite(Site):
             image = job["TaskGroups"][0]["Tasks"][0]["Config"]["image"]
             releases[job["Version"]] = image.rpartition(":")[2]
         return {each["ID"]: releases[each["JobVersion"]] for each in self._allocations("web")}
+
+    def server_nodes(self) -> dict[str, str]:
+        """Return the name of each replica's node, by the replica's name."""
+        return {each["ID"]: each["NodeName"] for each in self._allocations("web")}
 
     def balancers(self) -> set[str]:
         return {each["ID"] for each in self._allocations("haproxy")}

@@ -19,7 +19,7 @@ from tests.support.certificates import ROOT_CA
 from tests.support.load import Http, Load, Traffic
 from tests.support.readme import README
 
-REPLICAS = 3
+REPLICAS, BALANCERS = 3, 2
 """As on both pages."""
 
 
@@ -35,11 +35,15 @@ class Site(ABC):
     def __init__(self, rig: Rig, home: Path) -> None:
         self.rig, self.home = rig, home
         self.nodes = rig.hosts
-        self.addresses = [node.address for node in self.nodes]
         self.settings = home / "site" / self.settings_file
         self.settings.parent.mkdir()
         self.settings.with_name("lb.toml").write_text(*self.blocks("Write the settings"))
         self.release = "1"
+
+    @property
+    @abstractmethod
+    def addresses(self) -> list[str]:
+        """The addresses of the nodes that have a load balancer."""
 
     @abstractmethod
     def start_cluster(self) -> None:

@@ -12,7 +12,7 @@ from tests.e2e.containers.authority import authority_on
 from tests.e2e.containers.clusters.kubernetes import KubernetesSite
 from tests.e2e.containers.clusters.node import Node, missing
 from tests.e2e.containers.clusters.nomad import NomadSite
-from tests.e2e.containers.clusters.site import REPLICAS, Site
+from tests.e2e.containers.clusters.site import BALANCERS, REPLICAS, Site
 from tests.e2e.containers.engine import EngineError
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import RATE, wait_until
@@ -27,7 +27,6 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
-BALANCERS = 2
 GIVES_UP = "exceeded its progress deadline|Failed due to unhealthy allocations"
 
 
@@ -57,6 +56,21 @@ def test_scaling_and_a_stopped_server_fail_no_request(site: Site) -> None:
         site.scale(REPLICAS)
         site.stop_server(min(site.servers()))
         site.wait_for_rotation()
+    assert not load.failures, load
+
+
+def test_load_balancers_keep_their_clients_while_gossip_lb_is_down(site: Site) -> None:
+    if not isinstance(site, KubernetesSite):
+        pytest.skip("only Kubernetes routes clients by a load balancer's probe")
+
+    def control_gossip_lb(option: str) -> None:
+        for pod in site.pod_nodes("haproxy"):
+            site.type(f"kubectl exec {pod} -- s6-svc {option} /run/service/agent")
+
+    with site.load("without gossip-lb") as load:
+        control_gossip_lb("-wd -dk")
+        load.wait_for(2 * RATE * 12)  # as long as six readiness probes
+        control_gossip_lb("-wU -u")
     assert not load.failures, load
 
 

@@ -95,6 +95,7 @@ class Hosts(Recipe):
     """The tutorial. The application in shop/ replaces Django, and adds its release to the host's name."""
 
     replicas = 2
+    names: tuple[str, ...] = ("lb-1", "web-1", "web-2")
     settings = "/etc/gossip/lb.toml"
     rejection = "exit code 124"
 
@@ -102,8 +103,9 @@ class Hosts(Recipe):
     def boot(self, request: pytest.FixtureRequest) -> Iterator[None]:
         mount = ("-v", f"{request.getfixturevalue('packages')}:{FOLDER}:ro")
         with hosts(f"{PREFIX}-{os.getpid()}-tutorial", build_reference_host()) as made:
-            self.hosts = [made.boot(name, *mount) for name in ("lb-1", "web-1", "web-2")]
-            self.balancer, *self.webs = self.hosts
+            self.hosts = [made.boot(name, *mount) for name in self.names]
+            self.balancer = self.hosts[0]
+            self.webs = [host for host in self.hosts if host.name.startswith("web")]
             self._addresses = [host.address for host in self.hosts]
             with socket.create_connection((self.balancer.address, 22)) as connection:
                 self.client_address = connection.getsockname()[0]

@@ -1,4 +1,7 @@
-"""Each guarantee in deploy/README.md, with each recipe. The tests of one recipe share a site."""
+"""Each guarantee in deploy/README.md, with each recipe. The tests of one recipe share a site.
+
+test_machines.py has the guarantees that need a second load balancer and a spare machine.
+"""
 
 import re
 import time
