@@ -1,7 +1,7 @@
 """``python -m benchmarks.nodes``: count failed requests on three Kubernetes nodes, beside a plain Service.
 
 The site is that of docs/howto/kubernetes.md. The plain Service selects the same pods, and gets the same
-requests at the same time. deploy/README.md says how to install Kubernetes.
+requests at the same time. tests/README.md says how to install Kubernetes.
 """
 
 import argparse

@@ -29,7 +29,7 @@ OLDEST_KUBERNETES = "1.29"  # the first version whose sidecars need no feature g
 FROM_ELSEWHERE = {"GOSSIP_ENCRYPT_FILE"}  # files that exist in a container only
 NEEDS_KUBECTL = pytest.mark.skipif(not shutil.which("kubectl"), reason="needs the program kubectl")
 NOMAD = shutil.which("nomad", path=PATH)
-NEEDS_NOMAD = pytest.mark.skipif(not NOMAD, reason="needs the program nomad: see deploy/README.md")
+NEEDS_NOMAD = pytest.mark.skipif(not NOMAD, reason="needs the program nomad: see tests/README.md")
 NOMAD_JOB = DEPLOY / "nomad" / "site.nomad.hcl"
 RELEASED_KUSTOMIZATION = """\
 resources: [gossip]

@@ -47,7 +47,7 @@ def missing(*programs: str) -> str:
         return "needs cgroup v1, because the nodes' cgroup namespaces are not set up for v2"
     for program in (*programs, str(CNI_PLUGINS / "bridge")):
         if not shutil.which(program, path=PATH):
-            return f"needs the program {program}: deploy/README.md says how to install it"
+            return f"needs the program {program}: tests/README.md says how to install it"
     return ""
 
 
