@@ -1,5 +1,7 @@
 """The counts agree with what the clients of a real HAProxy have received, in the recorded exchanges."""
 
+from itertools import permutations
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -85,10 +87,38 @@ def assert_counts(replay: Replay, exchange: Exchange, label: str) -> None:
 
 
 @versions
-def test_retry_at_the_same_server_is_noticed_after_redispatches(version):
-    replay = Replay(*find(version, "refused, other server").steps * 9)
-    replay.poll(*find(version, "always refused").steps)
-    assert replay.rates.may_retry(A, replay.now)
+def test_each_kind_of_retry_is_noticed_after_many_of_the_other_kind(version):
+    for earlier, later in permutations(("refused, other server", "always refused")):
+        replay = Replay(*find(version, earlier).steps * 9)
+        replay.poll(*find(version, later).steps)
+        assert replay.rates.may_retry(A, replay.now)
+
+
+@versions
+def test_peer_is_not_blamed_for_a_crash_that_coincides_with_its_own_exchange(version):
+    websocket = find(version, "WebSocket, server closes").steps
+    at_peer = [{cell.replace("a.", "b."): n for cell, n in step.items()} for step in websocket]
+    for steps in (at_peer, find(version, "crash after hints").steps):
+        replay = Replay()
+        replay.poll(*steps, *find(version, "close before the header", "reused").steps)
+        assert (replay.rates.total(A).errors, replay.rates.total(B).errors) == (1, 0)
+
+
+@versions
+def test_rejected_upload_excuses_one_abort_even_after_other_responses(version):
+    replay, rejected = Replay(), find(version, "rejected upload, reset").steps
+    truncated, errors = find(version, "close in the body").steps, []
+    for steps in (rejected[:2], truncated[:2], rejected[2:], truncated[2:]):
+        replay.poll(*steps)
+        errors.append(replay.rates.total(A).errors)
+    assert errors == [0, 0, 0, 1]
+
+
+@versions
+def test_abandoned_upload_hides_no_response_of_the_backend(version):
+    replay = Replay()
+    replay.poll(*find(version, "client gives up an upload").steps, *find(version, "page").steps)
+    assert replay.rates.total("web") == Responses(1, abandoned=1)
 
 
 @versions
