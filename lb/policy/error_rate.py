@@ -67,6 +67,7 @@ class _Open(Struct, frozen=True, gc=False):
     informed: int = 0  # with only a 1xx header: WebSockets, or requests that wait for their final header
     declined: int = 0  # with a final status other than 2xx
     credited: int = 0  # the `informed` requests that already count as responses
+    maybe_ended: int = 0  # the `informed` requests that may be among the backend's ended WebSockets
 
 
 _NOTHING_OPEN = _Open()
@@ -250,7 +251,7 @@ def _ends(
     at_least = max(0, without_final - ended_tunnels - after.requests, (faults - new.retries + 1) // 2)
     failed = min(at_least, without_final)
     cancelled = min(failed, new.client_aborts)
-    abandoned = max(0, cancelled - informed) if has_tunnels else cancelled  # clients also leave WebSockets
+    abandoned = max(0, cancelled - was_open.maybe_ended)  # a download can hide a WebSocket's end until now
     lost = min(failed - cancelled, faults + backend.unanswered)
     without_final -= cancelled + lost
     informed = min(informed, without_final)
@@ -264,11 +265,14 @@ def _ends(
 
     # The remaining attempts have ended without a trace, unless they can be in flight.
     in_flight = min(without_final, after.requests)
-    informed -= min(informed, ended_tunnels, without_final - in_flight)
+    own_tunnels = min(informed, ended_tunnels, without_final - in_flight)
+    maybe_ended = max(0, was_open.maybe_ended - cancelled) + ended_tunnels - own_tunnels
+    informed -= own_tunnels
     waiting, informed = max(0, in_flight - informed), min(informed, in_flight)
     declined = min(max(0, declined - aborts), after.requests - waiting)
     responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned)
-    still_open = _Open(waiting, informed, declined, credited=informed if has_tunnels else 0)
+    credited = informed if has_tunnels else 0
+    still_open = _Open(waiting, informed, declined, credited, min(maybe_ended, informed))
     return _Ends(responses, lost, truncated, still_open)
 
 

@@ -163,6 +163,17 @@ def test_download_and_a_websocket_that_ends_during_it_are_no_failures(version):
     assert replay.rates.total(A) == Responses(2)
 
 
+@versions
+@pytest.mark.parametrize("ending", [0, 5])
+def test_websockets_hide_no_abandoned_request(version, ending):
+    replay, websocket = Replay(EARLIER_WEBSOCKET), find(version, "WebSocket, client leaves").steps
+    replay.poll(*websocket[:2] * 10)
+    for _ in range(30):
+        replay.poll(*find(version, "client gives up an upload").steps * 5, *websocket * ending)
+    assert replay.rates.total(A) == Responses(10 + 30 * ending, abandoned=150)
+    assert replay.rates.total("web").abandoned == 150
+
+
 @st.composite
 def mixed_polls(draw, is_wanted):
     """Draw the polls of overlapping exchanges."""
