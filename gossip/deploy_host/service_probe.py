@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 from ipaddress import IPv4Address, IPv6Address
 
 from gossip.deploy.host import Headers, ProbeResult
+from gossip.deploy.steps import PROBE_INTERVAL
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
 from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, RESPONSE_TIMEOUT, CheckRequest, read_status
@@ -16,6 +17,8 @@ from gossip.text.host_port import host_port
 
 HEDGE_INTERVAL = 5.0
 """Seconds without a response after which a request is also sent over a new connection."""
+BUSY_STATUSES = (409, 423, 429)
+"""The 4xx status codes that reject a concurrent request, and not its Host."""
 MAX_RESPONSE_TIME = 300.0
 """The longest wait of one probe, in seconds. It limits the open connections."""
 
@@ -93,25 +96,37 @@ def _request(
 
 
 def _first_status(request: CheckRequest, first: socket.socket, deadline: float) -> int | None:
-    """Send `request` until one connection has a response, and return its status.
+    """Send `request` until `first` has a response or a later connection passes, and return the status.
 
     An application that is loading may accept a connection and never respond to it, so new connections are
-    needed. A slow page needs the earlier connections to stay open.
+    needed. A slow page needs the earlier connections to stay open, and may reject the later ones meanwhile.
     """
     deadline = max(deadline, time.monotonic() + RESPONSE_TIMEOUT)
     address, connections = first.getpeername()[:2], [first]
+    interval, status = HEDGE_INTERVAL, None
     request.send(first)
     with ExitStack() as later:
         while (remaining := deadline - time.monotonic()) > 0:
-            if readable := select.select(connections, [], [], min(remaining, HEDGE_INTERVAL))[0]:
-                readable[-1].settimeout(max(deadline - time.monotonic(), RESPONSE_TIMEOUT))
-                return read_status(readable[-1])
-            if remaining > HEDGE_INTERVAL:
+            if readable := select.select(connections, [], [], min(remaining, interval))[0]:
+                connection = readable[-1]
+                connection.settimeout(max(deadline - time.monotonic(), RESPONSE_TIMEOUT))
+                if connection is first:
+                    return read_status(first)
+                connections.remove(connection)
+                with suppress(OSError), connection:
+                    status = read_status(connection)
+                if status in PASSING or (request.retry_for(status) and status not in BUSY_STATUSES):
+                    return status
+                interval = PROBE_INTERVAL  # `first` may never get a response
+            elif remaining > interval:
+                interval = HEDGE_INTERVAL
                 with suppress(OSError):  # the application may be too busy with the first request
                     connection = later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
                     request.send(connection)
                     connections.append(connection)
-    raise TimeoutError
+    if status is None:
+        raise TimeoutError
+    return status
 
 
 def _result(request: str, status: int, host: str) -> ProbeResult:

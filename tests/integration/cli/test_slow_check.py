@@ -1,8 +1,8 @@
-"""A check takes the first response, from its first connection or from a later one."""
+"""A check can pass on its first connection or on a later one."""
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -30,6 +30,40 @@ def test_any_connection_can_pass_the_check_and_all_are_closed(listener, answered
         connections[answered].sendall(b"HTTP/1.1 200 OK\r\n\r\n")
         assert result.result() == ProbeResult()
         assert [each.recv(1) for each in connections] == [b""] * 3
+
+
+def respond(connection, status):
+    """Read the request, and respond with `status` unless it is None."""
+    with connection:
+        connection.recv(4096)
+        if status:
+            connection.sendall(b"HTTP/1.1 %d X\r\n\r\n" % status)
+
+
+@pytest.mark.parametrize("status", [503, 429, None])
+def test_slow_page_passes_although_it_rejects_concurrent_requests(listener, status):
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(service_probe.probe, listener.getsockname(), "/", {}, TIMEOUT)
+        with listener.accept()[0] as first:
+            for _ in range(2):
+                respond(listener.accept()[0], status)
+            respond(first, 200)
+        assert result.result() == ProbeResult()
+
+
+@pytest.mark.parametrize("status", [503, 400], ids=["still loading", "wrong Host"])
+def test_unanswered_connection_does_not_delay_the_request_after_a_failure(listener, monkeypatch, status):
+    with ThreadPoolExecutor() as pool:
+        result = pool.submit(service_probe.probe, listener.getsockname(), "/", {}, TIMEOUT)
+        with listener.accept()[0], listener.accept()[0] as second:
+            monkeypatch.setattr(service_probe, "HEDGE_INTERVAL", 2 * TIMEOUT)
+            respond(second, status)
+            listener.settimeout(0.05)
+            while not result.done():  # the probe has a deadline
+                with suppress(OSError), listener.accept()[0] as later:
+                    is_rejected = status == 400 and b"localhost" not in later.recv(4096, socket.MSG_PEEK)
+                    respond(later, 400 if is_rejected else 200)
+        assert result.result() == ProbeResult()
 
 
 @pytest.mark.parametrize("seconds", [0, 1e6])
