@@ -30,8 +30,9 @@ _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _NEEDS_NO_SERVER = re.compile(
     r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
+    r"|http-request (deny|tarpit|reject|silent-drop|auth(?!.* lb\.password$))"
 )
-"""Matches the lines with which a request can succeed although no server is UP."""
+"""Matches the lines that can end a request although no server is UP, except the rule of `basic_auth`."""
 
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -99,6 +100,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     """Yield the rule that repeats the script's rejection, which costs five times as much as a served request.
 
     The rule precedes the operator's rules, so it must spare each request that could get another response.
+    Only the 401 of `basic_auth` becomes a 503, so that rejections stay cheap for a site with a password.
     """
     if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
         return

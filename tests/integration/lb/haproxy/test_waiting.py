@@ -458,6 +458,30 @@ def test_limit_spares_a_request_that_need_not_wait(user_managed, rule):
     assert statuses == [503, 200] * 5
 
 
+@pytest.mark.parametrize(("action", "status"), [("deny", 403), ("auth", 401), ("tarpit status 429", 429)])
+def test_limit_keeps_the_status_of_a_rule_that_rejects(user_managed, action, status):
+    rule = f"http-request {action} if {{ path /private }}"
+    user_managed.start("timeout tarpit 1ms", rule, user_config=GLOBAL_LIMIT)
+    user_managed.crash()
+    fill_the_wait(user_managed, 5)
+    statuses = [user_managed.send(path=path).result().status for path in ("/", "/private") * 5]
+    assert statuses == [503, status] * 5
+
+
+def test_rejection_stays_in_the_first_pass_with_basic_auth(generated):
+    settings = BackendSettings(basic_auth=("user:secret",), basic_auth_paths=("/private",))
+    generated.start(backend={"web": settings}, global_lines=("maxconn 20", "nbthread 1"))
+    generated.crash()
+    fill_the_wait(generated, 5)
+
+    def has_rejected_in_the_first_pass():
+        before = int(generated.row(WAIT_NAME)["stot"])
+        assert [generated.send().result().status for _ in range(5)] == [503] * 5
+        return int(generated.row(WAIT_NAME)["stot"]) < before + 5
+
+    eventually(has_rejected_in_the_first_pass)
+
+
 def test_limit_spares_the_files_of_a_page_while_its_server_drains(generated):
     generated.start(
         backend={"web": BackendSettings(page_cookie="P")}, global_lines=("maxconn 20", "nbthread 1")
