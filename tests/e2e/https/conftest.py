@@ -46,7 +46,10 @@ class Host:
     def start(self, name: str, command: str) -> subprocess.Popen[bytes]:
         """Start a program, with its output in ``NAME.log``."""
         words = ["ip", "netns", "exec", self.namespace, "sh", "-c", f"exec {command} >>{name}.log 2>&1"]
-        self._processes.append(subprocess.Popen(words, env=self.env, cwd=self.directory))
+        # In its own session, a program gets a service's share of CPU time.
+        self._processes.append(
+            subprocess.Popen(words, env=self.env, cwd=self.directory, start_new_session=True)
+        )
         return self._processes[-1]
 
     def log(self, name: str) -> str:
