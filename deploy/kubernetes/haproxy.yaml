@@ -38,11 +38,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 60
             failureThreshold: 150
-          # An unready pod loses its clients. So this probe needs neither gossip-lb nor CPU time in the pod.
+          # An unready pod loses its clients. So this probe also passes without gossip-lb, on a busy node, and at maxconn.
           readinessProbe:
-            tcpSocket: {port: http}
+            exec: {command: [/run/service/app/data/check]}
             periodSeconds: 2
-            timeoutSeconds: 5
+            timeoutSeconds: 60
           lifecycle:
             preStop:
               # With `externalTrafficPolicy: Local`, the provider sends clients to this node until its health

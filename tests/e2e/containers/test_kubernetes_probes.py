@@ -33,5 +33,6 @@ def test_pods_are_not_ready_before_they_have_joined(images: Images, new_site) ->
                 container.execute(*command)
         web.execute("gossip", "join", balancer.address)
         eventually(lambda: all(each.execute(*probes[each]) for each in probes), 60, "both probes pass")
+        assert balancer.execute(*probe("haproxy", "readinessProbe")) == ""
         balancer.kill()
         assert web.execute(*probes[web]).startswith("ready: ")

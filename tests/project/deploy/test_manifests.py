@@ -178,7 +178,7 @@ def test_probes_tolerate_a_node_that_is_short_of_cpu():
     found = containers([pod["spec"] for pod in pods()])
     probes = [value for each in found.values() for key, value in each.items() if key.endswith("Probe")]
     assert min(probe["timeoutSeconds"] for probe in probes if "exec" in probe) >= 60
-    assert "exec" not in found["haproxy"]["readinessProbe"]
+    assert "healthcheck" not in found["haproxy"]["readinessProbe"]["exec"]["command"]  # it gives up after 2 s
 
 
 def nomad_groups(folder: Path, variables: str) -> list[dict]:
