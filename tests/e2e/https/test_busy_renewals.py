@@ -36,7 +36,8 @@ pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(900)]
 RENEWALS, STREAMS, PORT = 20, 2000, 8443
 VERSION_0_9_0 = "f37d215"
 CRASHING = (sys.executable, "-P", crashing_balancer.__file__)
-HARD_STOP = '[lb.haproxy]\nhard_stop_after = "1s"\n'
+TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\ntimeout_http_keep_alive = "1h"\n'
+"""With the default keep-alive timeout, a stalled client may send a POST while its connection expires."""
 HTTPS = f'[lb.https]\ncertificates = "{{folder}}/certificates"\nlisten = ["{{address}}:{PORT}"]\n'
 
 
@@ -76,7 +77,7 @@ class Shop:
         (self.balancer.folder / "certificates").mkdir()
         self.issued = {}
         self.renew(API, SHOP)
-        self.balancer.start(HARD_STOP + HTTPS, None)
+        self.balancer.start(TIMEOUTS + HTTPS, None)
         host = site.add_host(application=None)
         host.serve(*application.command(host.address, APPLICATION_PORT))
         site.wait_until_idle()
@@ -176,7 +177,7 @@ def test_ordered_certificates_close_no_stream_at_two_balancers(new_host):
     join = f"--retry-join {first.address} --retry-interval 1s"
     web.start("web", shlex.join(application.command(web.address, APPLICATION_PORT)))
     web.start("agent", f"gossip agent --bind {web.address} {join} --service web={APPLICATION_PORT}")
-    busy, other = (Balancer(host, authority, more=HARD_STOP).start(join) for host in (first, second))
+    busy, other = (Balancer(host, authority, more=TIMEOUTS).start(join) for host in (first, second))
     for balancer in (busy, other):
         eventually(lambda each=balancer: each.get_plain(SHOP).endswith("308"), 120, interval=0.5)
         eventually(lambda each=balancer: each.get(SHOP) == "200")
