@@ -21,15 +21,17 @@ def lines_of(config, backend):
     return [" ".join(line.words) for line in config.proxies[backend].effective_lines]
 
 
+def lines_without_page_rules(config, backend):
+    for_old_workers = use_server_rule(backend, PAGE_SERVER), use_server_rule(backend)
+    lines = (line.replace(*for_old_workers) for line in lines_of(config, backend))
+    return [line for line in lines if "lb_page" not in line]
+
+
 @pytest.mark.parametrize("general", [{}, WAITS])
 def test_key_adds_only_its_own_rules_and_no_affinity(general):
     with_key, without = generated(PAGE, **general), generated({}, **general)
     for name in without.proxies:
-        lines = (
-            line.replace(use_server_rule(name, PAGE_SERVER), use_server_rule(name))
-            for line in lines_of(with_key, name)
-        )
-        assert [line for line in lines if "lb_page" not in line] == lines_of(without, name)
+        assert lines_without_page_rules(with_key, name) == lines_without_page_rules(without, name)
     assert affinity_of(with_key.proxies["api"]) is Affinity.NONE
     assert read_traits(with_key, "api").has_sessions
 
