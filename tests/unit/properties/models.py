@@ -102,7 +102,9 @@ def _run(model, options, script):
 def _fails(model, options, script):
     try:
         _run(model, options, script)
-    except (Exception, pytest.fail.Exception):
+    except (Exception, pytest.fail.Exception) as error:
+        if "from pytest-timeout" in str(error):  # not a fault of this run
+            raise
         return True
     return False
 

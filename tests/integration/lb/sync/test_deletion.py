@@ -295,7 +295,7 @@ async def test_site_with_too_many_streams_to_list_deletes_only_after_a_long_time
 
 
 @asynccontextmanager
-async def removed_while_closed(site, ports, gate, *lines):
+async def removed_while_closed(site, ports, gate, *lines, moves=False):
     """Remove the server `a` while it is in maintenance and has a request. Yield the applier."""
     both, one = content(site, ports, *lines), content(site, {"b": ports["b"]}, *lines)
     async with site.running(both), applying(site) as applier:
@@ -310,20 +310,24 @@ async def removed_while_closed(site, ports, gate, *lines):
             await states.reconcile()
             assert (await site.haproxy.runtime.table()).states[A] is AdminState.MAINT
             yield applier
-            assert await reloads(site) == 0
+            may_reload = moves and (await site.haproxy.runtime.table()).reuses_moved_connections
+            assert may_reload or await reloads(site) == 0
             gate.open()
 
 
-async def test_closed_server_that_returns_before_its_deletion_must_pass_a_health_check(site, nursery):
+@pytest.mark.parametrize("moves", [False, True])
+async def test_closed_server_that_returns_before_its_deletion_must_pass_a_health_check(site, nursery, moves):
     gate, new_port = Gate(), free_port()
     async with (
         web_servers("a", gate=gate) as slow,
         web_servers("b") as quick,
-        removed_while_closed(site, slow | quick, gate, NEVER_DOWN) as applier,
+        removed_while_closed(site, slow | quick, gate, NEVER_DOWN, moves=moves) as applier,
     ):
-        returned = content(site, {"a": new_port} | quick, NEVER_DOWN)
-        await swap(applier, returned)
-        assert (await view_of_a(site)).is_down
+        await command(site, f"set server {A} check-port {new_port}")
+        returned = {"a": new_port} if moves else slow
+        await swap(applier, content(site, returned | quick, NEVER_DOWN))
+        assert not (await view_of_a(site)).is_usable
+        gate.open()
         await nursery.start(WebServer("a", 0).run, HOST, new_port)
         await serve(site, "a", "b")
 
