@@ -46,7 +46,7 @@ class Outdated(StrEnum):
     """What an old worker would do differently from the current worker."""
 
     BALANCING = "balancing"
-    COOKIES = "cookies"  # only these, so a backend without a cookie keeps its own algorithm
+    COOKIES = "cookies"  # only cookies differ, so a backend without a cookie balances as usual
 
 
 def use_server_rule(backend: str, cookie: str = "") -> str:

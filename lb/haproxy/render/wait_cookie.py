@@ -50,12 +50,12 @@ def restore_in_request(proxy: Proxy, is_backend: str) -> Iterator[str]:
 
 
 def keep_in_response(proxy: Proxy) -> Iterator[str]:
-    """Yield the rules that keep the sticky cookie which the second pass inserts, or does not insert."""
+    """Yield the rules that give the client the second pass's sticky cookie, if any."""
     line, name = proxy.find("cookie"), cookie_name(proxy)
     if line is None or "insert" not in line.words:
         return
     if not proxy.has_option("persist") and not proxy.find("force-persist"):
-        # HAProxy does not expire a cookie that it ignores. A draining server still needs its cookies.
+        # Ignore the cookie so that HAProxy does not expire it, unless a draining server still needs it.
         yield f"ignore-persist if {HAS_NO_SERVER} {NO_SERVER_DRAINS}"
     is_sticky_cookie = f"{{ {_LAST_COOKIE} -m beg -- '{name}=' }}"
     yield f"http-response set-var(txn.lb_cookie) {_LAST_COOKIE} if {HAS_WAITED} {is_sticky_cookie}"

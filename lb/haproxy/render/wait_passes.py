@@ -97,14 +97,15 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
 
 
 def _reject_without_script(proxy: Proxy) -> Iterator[str]:
-    """Yield the rule that repeats the script's rejection, which costs five times as much as a served request.
+    """Yield the rule that rejects without Lua. A rejection in Lua costs as much as five served requests.
 
     The rule precedes the operator's rules, so it must spare each request that could get another response.
     Only the 401 of `basic_auth` becomes a 503, so that rejections stay cheap for a site with a password.
     """
     if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
         return
-    # A sticky client can still reach a draining server. One matching line of an ACL is enough.
+    # A sticky client can still reach a draining server. So the ACL's lines are alternatives:
+    # no server drains, or the client cannot be sticky.
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # `proxy` lacks the rules of `page_cookie`, which are added later
@@ -124,7 +125,7 @@ def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
 def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the rules that give a request an ID, and keep that ID in a stick table during the first pass.
 
-    Unread data hides from the listener that a client has gone. So the script polls the table instead.
+    Unread data hides from the listener that a client has gone. So the script checks for the ID instead.
     """
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
