@@ -6,7 +6,7 @@ import socket
 import subprocess
 import time
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -61,6 +61,12 @@ class Proxy(ExitStack):
         command = ["haproxy", "-q", "-db", "-f", site.config]
         self.callback(self.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL)).kill)
         eventually(lambda: accepts_connections(HOST, site.port))
+        eventually(self._responds)  # the admin socket opens after the port
+
+    def _responds(self):
+        with suppress(OSError):
+            return self.command("show info")
+        return ""
 
     def command(self, line):
         with socket.socket(socket.AF_UNIX) as admin, admin.makefile() as response:
