@@ -2,18 +2,24 @@
 
 from itertools import cycle, pairwise
 
-from tests.support.load import Http
+from tests.support.load import HTTPS_PORT, Http
 
 POST_EVERY = 4
 """Every fourth browser sends POSTs, whose failures no retry hides."""
+TLS_EVERY = 10
+"""With HTTPS, every tenth browser uses it. The handshakes of all browsers would overload two cores."""
 
 
 class Browsers:
     """Sends the requests of a `Traffic`. A browser's first request is a page, and the others are not."""
 
-    def __init__(self, count, **options):
-        methods = ["GET" if number % POST_EVERY else "POST" for number in range(count)]
-        self._histories = {Browser(method, keep_alive=True, **options): [] for method in methods}
+    def __init__(self, count, tls=None):
+        self._histories = {}
+        for number in range(count):
+            method = "GET" if number % POST_EVERY else "POST"
+            uses_tls = tls is not None and number % TLS_EVERY == 0
+            options = {"port": HTTPS_PORT, "tls": tls} if uses_tls else {}
+            self._histories[Browser(method, keep_alive=True, **options)] = []
         self._turns = cycle(self._histories.items())
 
     async def __call__(self, load, exchange):

@@ -37,7 +37,12 @@ hard_stop_after = "{hard_stop_after}"
 "*" = "web"
 [lb.backend.web]
 """
-HTTPS = f'[lb.https]\ncertificates = "{{folder}}/certificates"\nlisten = ["{{address}}:{HTTPS_PORT}"]\n'
+HTTPS = f"""\
+[lb.https]
+certificates = "{{folder}}/certificates"
+listen = ["{{address}}:{HTTPS_PORT}"]
+redirect = false
+"""
 
 
 class Size(NamedTuple):
@@ -78,7 +83,7 @@ class Trial:
     def run(self):
         """Make the change and the event under load, and return the `Result`."""
         size, port = self.size, HTTPS_PORT if self._tls else HTTP_PORT
-        browsers = Browsers(size.browsers, port=port, tls=self._tls)
+        browsers = Browsers(size.browsers, self._tls)
         traffic = Traffic("browser", size.servers * application.CAPACITY / 2, browsers)
         # `host` gets no stream, because a stream would delay its stop beyond the old worker's last requests.
         with self._other_hosts(), Streams(self.balancer.address, port, size.streams, self._tls) as streams:
