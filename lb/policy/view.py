@@ -170,11 +170,6 @@ class ServerView(Struct, frozen=True, gc=False):
         return self.traffic.is_usable
 
     @property
-    def has_cookie(self) -> bool:
-        """Whether clients with a persistence cookie reach the server even while it is drained."""
-        return bool(self.cookie)
-
-    @property
     def is_http(self) -> bool:
         """Whether the server's backend is in HTTP mode. Only there are responses counted."""
         return self.responses is not None

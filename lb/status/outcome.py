@@ -100,7 +100,7 @@ class Outcomes:
         """Return which clients still reach a drained server, or ""."""
         if server is not None and server.key in self._controller.decisions.in_grace_period:
             return f"it serves the files of its last pages for up to {GRACE_PERIOD:.0f} s"
-        return STICKY if row.has_cookie and row.traffic is Traffic.DRAINED else ""
+        return STICKY if row.cookie and row.traffic is Traffic.DRAINED else ""
 
     async def of_backends(self) -> FreezeResult:
         """Return whether updates are frozen, and the servers and backends that get no requests.

@@ -34,7 +34,7 @@ AREAS = {
         "gossip/deploy/*",
         "lb/queries/*",
     ],
-    "tests/unit/lb/sync": [
+    "tests/unit/lb/sync tests/unit/lb/certificates/test_replacements.py": [
         f"lb/haproxy/sync/{name}.py" for name in ("next_action", "runtime_or_reload", "status")
     ],
     "tests/unit/lb/view": [

@@ -302,3 +302,9 @@ def test_backup_server_cancels_inherited_tls_and_checks_but_keeps_http2():
     (server,) = re.findall(r"server lb:wait .*", content.decode())
     assert " no-agent-check no-check no-ssl " in server
     assert server.endswith(" proto h2")
+
+
+@pytest.mark.parametrize(("alpn", "uses_h2"), [("h2,http/1.1", True), ("http/1.1", False)])
+def test_request_waits_over_http2_if_the_servers_may_speak_grpc(alpn: str, uses_h2: bool) -> None:
+    content = with_lines(f"default-server ssl verify none alpn {alpn}").render(plan("a"))
+    assert (b"ws h1 proto h2" in content) == uses_h2
