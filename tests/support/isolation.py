@@ -7,15 +7,17 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache
 from itertools import cycle, islice
 from pathlib import Path
 from random import SystemRandom
+from unittest.mock import patch
 
 CLONE_NEWNET = 0x40000000  # <linux/sched.h>
 CLONE_NEWNS = 0x20000
 MS_REC, MS_SLAVE = 0x4000, 0x80000  # <linux/mount.h>
+OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
 SYSTEM_CAS = Path("/etc/ssl/certs")
 SIOCSIFFLAGS, IFF_UP = 0x8914, 0x1  # <linux/sockios.h>, <linux/if.h>
 
@@ -33,6 +35,28 @@ def enter_private_network() -> None:
     if ctypes.CDLL(None).unshare(CLONE_NEWNET) == 0:
         with socket.socket() as control:
             fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
+
+
+def separate_trio_threads() -> AbstractContextManager[object]:
+    """Give the block its own worker threads.
+
+    Trio reuses idle threads, even in later tests, and a thread stays in the namespace in which it started.
+    """
+    from trio._core import _thread_cache  # the image builder imports this module without Trio
+
+    return patch.object(_thread_cache, "THREAD_CACHE", _thread_cache.ThreadCache())
+
+
+@contextmanager
+def network_namespace(path: Path = OWN_NAMESPACE) -> Iterator[None]:
+    """Move this thread into the network namespace at `path`, and back when the block ends."""
+    setns = ctypes.CDLL(None).setns
+    with OWN_NAMESPACE.open() as own, path.open() as other, separate_trio_threads():
+        assert setns(other.fileno(), CLONE_NEWNET) == 0
+        try:
+            yield
+        finally:
+            assert setns(own.fileno(), CLONE_NEWNET) == 0
 
 
 def keep_one_system_ca() -> None:

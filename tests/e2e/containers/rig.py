@@ -10,7 +10,6 @@ their name server, but has no route to any other network. Clients run on the swi
 Each namespace ends when its pipe from the test closes, so no process outlives a killed test.
 """
 
-import ctypes
 import json
 import os
 import re
@@ -32,7 +31,7 @@ from typing import ClassVar
 import pytest
 
 from tests.e2e.containers.engine import BUILD_TIMEOUT, SHOWN_LOG_LINES, Address, EngineError, docker, run
-from tests.support.isolation import CLONE_NEWNET
+from tests.support.isolation import network_namespace
 from tests.support.waiting import eventually
 
 NEEDS_RIG = pytest.mark.needs("root", "netns", "dockerd", "iptables")
@@ -257,16 +256,8 @@ class Rig:
     @contextmanager
     def on_switch(self) -> Iterator[None]:
         """Put the sockets, threads and processes that the block creates into the switch's network."""
-        setns = ctypes.CDLL(None).setns
-        with (
-            Path("/proc/thread-self/ns/net").open() as own,
-            Path(f"/proc/{self.switch.pid}/ns/net").open() as new,
-        ):
-            assert setns(new.fileno(), CLONE_NEWNET) == 0
-            try:
-                yield
-            finally:
-                setns(own.fileno(), CLONE_NEWNET)
+        with network_namespace(Path(f"/proc/{self.switch.pid}/ns/net")):
+            yield
 
     def type(
         self,

@@ -25,8 +25,8 @@ from tests.e2e.https import crashing_balancer
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP
 from tests.e2e.https.test_automatic import Balancer
-from tests.integration.agent.network.private_network import _enter
 from tests.support.certificates import client_context, issue
+from tests.support.isolation import network_namespace
 from tests.support.load import Http, Load, Traffic
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import eventually
@@ -36,8 +36,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(900)]
 RENEWALS, STREAMS, PORT = 20, 2000, 8443
 VERSION_0_9_0 = "f37d215"
 CRASHING = (sys.executable, "-P", crashing_balancer.__file__)
-TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\ntimeout_http_keep_alive = "1h"\n'
-"""With the default keep-alive timeout, a stalled client may send a POST while its connection expires."""
+TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\n'
 HTTPS = f'[lb.https]\ncertificates = "{{folder}}/certificates"\nlisten = ["{{address}}:{PORT}"]\n'
 
 
@@ -159,16 +158,6 @@ def test_renewals_during_and_after_an_upgrade_are_served(site, tmp_path):
         shop.wait_until_served()
 
 
-@contextmanager
-def network_of(host):
-    with Path("/proc/thread-self/ns/net").open() as own, Path("/run/netns", host.namespace).open() as other:
-        _enter(other)
-        try:
-            yield
-        finally:
-            _enter(own)
-
-
 @pytest.mark.timeout(1800)
 @pytest.mark.needs("netns", "curl", "pebble", "pebble-challtestsrv")
 def test_ordered_certificates_close_no_stream_at_two_balancers(new_host):
@@ -195,7 +184,7 @@ def test_ordered_certificates_close_no_stream_at_two_balancers(new_host):
         assert old not in [served() for _ in range(5)]
 
     with (
-        network_of(web),
+        network_namespace(Path("/run/netns", web.namespace)),
         undisturbed_clients(first.address, 443, tls),
         undisturbed_clients(second.address, 443, tls, 20),
     ):

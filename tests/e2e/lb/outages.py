@@ -4,7 +4,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from tests.support.isolation import enter_private_network
+from tests.support.isolation import enter_private_network, separate_trio_threads
 
 NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
 http { access_log off; keepalive_timeout 1h; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
@@ -35,5 +35,5 @@ def packet_loss(host):
 def in_private_network(monkeypatch, function, *arguments):
     # A forked program would run in the network namespace of the fork server.
     monkeypatch.setattr("tests.support.forked.is_ours", lambda _command: False)
-    with ThreadPoolExecutor(1, initializer=enter_private_network) as thread:
+    with separate_trio_threads(), ThreadPoolExecutor(1, initializer=enter_private_network) as thread:
         thread.submit(function, *arguments).result()

@@ -20,12 +20,11 @@ from pathlib import Path
 import trio
 
 from tests.integration.agent.harness import running
-from tests.support.isolation import CLONE_NEWNET
+from tests.support.isolation import CLONE_NEWNET, network_namespace
 from tests.support.netns import run
 from tests.support.waiting import eventually
 
 LIBC = ctypes.CDLL(None)
-OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
 PORT = 7946
 SETUP = """
 link set lo up
@@ -45,9 +44,6 @@ route add default dev eth0
 
 class Network:
     """Changes the namespace of a test."""
-
-    def __init__(self, outside, inside):
-        self._outside, self._inside = outside, inside
 
     def ip(self, commands):
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
@@ -75,31 +71,15 @@ class Network:
     def heal(self):
         self.iptables("-F INPUT")
 
-    def call_inside(self, function, *arguments):
-        """Call `function` in the namespace. For Trio's threads, which outlive a test."""
-        _enter(self._inside)
-        try:
-            return function(*arguments)
-        finally:
-            _enter(self._outside)
-
-
-def _enter(namespace):
-    assert LIBC.setns(namespace.fileno(), CLONE_NEWNET) == 0
-
 
 @contextmanager
 def private_network():
     """Keep this thread in a new network namespace until the block ends."""
-    with OWN_NAMESPACE.open() as outside:
+    with network_namespace():
         assert LIBC.unshare(CLONE_NEWNET) == 0
-        try:
-            with OWN_NAMESPACE.open() as inside:
-                network = Network(outside, inside)
-                network.ip(SETUP)
-                yield network
-        finally:
-            _enter(outside)
+        network = Network()
+        network.ip(SETUP)
+        yield network
 
 
 class FakeDns:

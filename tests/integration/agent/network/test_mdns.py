@@ -1,10 +1,8 @@
 """``--discover`` with real multicast DNS, which stays in the test's network namespace."""
 
-from functools import partial
 from pathlib import Path
 
 import pytest
-import trio
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.tasks.mdns import _join, _open
@@ -29,9 +27,7 @@ def listening_interfaces():
     return found
 
 
-async def test_agents_discover_each_other_and_close_their_sockets(network, monkeypatch, caplog):
-    run_sync = trio.to_thread.run_sync
-    monkeypatch.setattr(trio.to_thread, "run_sync", partial(run_sync, network.call_inside))
+async def test_agents_discover_each_other_and_close_their_sockets(caplog):
     async with (
         agent_at("a", "10.0.1.1", 7001, discover="web") as a,
         agent_at("b", "10.0.1.1", 7002, discover="web") as b,
