@@ -21,7 +21,6 @@ class Limits(NamedTuple):
     stall: float = 5
     update_seconds: float = 0
     compares_stall: bool = True
-    compares_time: bool = True
 
 
 _RESTART = Limits(stall=15)
@@ -45,6 +44,6 @@ LIMITS = {
     Step.BAD_RELEASE: Limits(failed_requests=20, broken_pages=20, broken_in_two_tabs=15, update_seconds=50),
     Step.UPDATE_ONE: _UPDATE_ONE,
     Step.ROLLBACK_ONE: _UPDATE_ONE,
-    # An open WebSocket uses up `stop_grace_period`, which is shorter in the recipe of 0.8.0.
-    Step.WEBSOCKET: _UPDATE_ONE._replace(update_seconds=70, compares_time=False),
+    # An open WebSocket uses up `stop_grace_period`.
+    Step.WEBSOCKET: _UPDATE_ONE._replace(update_seconds=70),
 }

@@ -54,7 +54,7 @@ def regressions(step: Step, ours: Figures, released: Figures) -> list[Fault]:
         Fault.BROKEN_PAGES: _is_more(ours.broken_pages, released.broken_pages),
         Fault.TWO_TABS: _is_more(ours.broken_in_two_tabs, released.broken_in_two_tabs),
         Fault.STALL: limits.compares_stall and _is_longer(ours.stall, released.stall),
-        Fault.UPDATE_TIME: limits.compares_time and _is_longer(ours.update_seconds, released.update_seconds),
+        Fault.UPDATE_TIME: _is_longer(ours.update_seconds, released.update_seconds),
     }
     return [fault for fault in is_worse if is_worse[fault]]
 
