@@ -175,6 +175,11 @@ class ServerView(Struct, frozen=True, gc=False):
         return self.responses is not None
 
     @property
+    def is_reachable(self) -> bool:
+        """Whether a cookie or a ``use-server`` rule can select the server. A mere drain prevents neither."""
+        return self.traffic not in (Traffic.DOWN, Traffic.MAINTENANCE)
+
+    @property
     def is_down(self) -> bool:
         """Whether the server is marked down. This hides whether it is drained too."""
         return self.traffic is _DOWN

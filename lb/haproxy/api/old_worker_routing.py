@@ -21,7 +21,7 @@ from heapq import merge
 from itertools import count, islice, repeat
 
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.policy.validation import is_safe_name
+from lb.policy.validation import is_safe_name, is_server_name
 from lb.policy.view import ServerName, Servers, ServerView, Traffic
 
 MAP = "/dev/././null"
@@ -90,10 +90,10 @@ def map_entries(old: Servers, current: Servers) -> Iterator[str]:
     slots = count_slots(old)
     valid_cookies: dict[str, set[str]] = defaultdict(set)
     for name, now in current.items():
-        if _is_reachable(now):
+        if now.is_reachable:
             valid_cookies[name.backend].update(now.cookie.split())
     for backend, pairs in _by_backend(old, current).items():
-        kept = {name.server: before.cookie for name, (before, now) in pairs.items() if _is_reachable(now)}
+        kept = {name.server: before.cookie for name, (before, now) in pairs.items() if now.is_reachable}
         newer = valid_cookies[backend].difference(kept.values())
         if any(_has_left_rotation(*pair) for pair in pairs.values()):
             yield f"{backend} {Outdated.BALANCING}"
@@ -106,8 +106,11 @@ def map_entries(old: Servers, current: Servers) -> Iterator[str]:
         yield from (f"{cookie}/cookie/{backend} newer" for cookie in newer)
 
 
-def legacy_commands(old: Servers, current: Servers) -> Iterator[str]:
-    """Yield the commands for a worker with the rule of 0.9.0 or earlier, which reads one server's name."""
+def legacy_commands(old: Servers, current: Servers, worker: int = 0) -> Iterator[str]:
+    """Yield the commands for a worker with the rule of 0.9.0 or earlier, which reads one server's name.
+
+    `worker` is the old worker's pid. It selects the server, so that several old workers are spread.
+    """
     for backend, pairs in _by_backend(old, current).items():
         if not is_safe_name(backend):  # an operator's own backend, which has no rule
             continue
@@ -115,7 +118,9 @@ def legacy_commands(old: Servers, current: Servers) -> Iterator[str]:
         departed = [now for before, now in pairs.values() if _has_left_rotation(before, now)]
         # Retries hide most failures of a DOWN server, so that server is not worth flooding another server.
         if any(not each.is_down for each in departed):
-            yield f"set var {variable} str({_fill_slots(pairs, 1)[0]})"
+            safe = {name: pair for name, pair in pairs.items() if is_server_name(name.server)}
+            slots = _fill_slots(safe, len(pairs))
+            yield f"set var {variable} str({slots[worker % len(slots)]})"
         elif any(before.is_backup for before, _ in pairs.values()):  # the variable may name the backup server
             yield f"set var {variable} str({NO_SERVER})"
 
@@ -125,7 +130,7 @@ def _by_backend(old: Servers, current: Servers) -> Mapping[str, _Pairs]:
     backends = {name.backend for name in current}
     pairs: dict[str, dict[ServerName, tuple[ServerView, ServerView]]] = defaultdict(dict)
     for name, before in old.items():
-        if name.backend in backends and _is_reachable(before):
+        if name.backend in backends and before.is_reachable:
             now = current.get(name, _REMOVED)
             pairs[name.backend][name] = before, (now if now.address == before.address else _REMOVED)
     return pairs
@@ -144,8 +149,3 @@ def _fill_slots(pairs: _Pairs, slots: int) -> list[str]:
 
 def _has_left_rotation(before: ServerView, now: ServerView) -> bool:
     return before.traffic.gets_requests and not now.traffic.gets_requests
-
-
-def _is_reachable(server: ServerView) -> bool:
-    """Return whether a cookie or a ``use-server`` rule can select `server`. A mere drain prevents neither."""
-    return server.traffic not in (Traffic.DOWN, Traffic.MAINTENANCE)

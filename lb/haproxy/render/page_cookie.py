@@ -19,6 +19,8 @@ COOKIE_SECONDS = 30
 LOADING_SECONDS = 2
 """Seconds after a balanced page in which further pages follow the cookie."""
 PAGE_SERVER = "var(txn.lb_page_server)"
+HAS_NO_PAGE_SERVER = "var(txn.lb_page_server,+) -m str +"
+"""An ACL cannot negate, so this test gives the unset variable a default that is not a server's name."""
 PAGE_SERVER_RULE = f"use-server %[{PAGE_SERVER}] if {{ {PAGE_SERVER} -m found }}"
 _ATTRIBUTES = "Path=/; HttpOnly; SameSite=Lax%[var(txn.lb_page_secure)]"
 

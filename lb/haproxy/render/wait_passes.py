@@ -18,6 +18,7 @@ from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
 from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
 from lb.haproxy.render import wait_cookie
+from lb.haproxy.render.page_cookie import HAS_NO_PAGE_SERVER
 from lb.haproxy.render.traits import affinity_of
 from lb.haproxy.render.wait_blockers import rule_that_reads_server
 from lb.haproxy.render.wait_listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
@@ -109,7 +110,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # `proxy` lacks the rules of `page_cookie`, which are added later
-        yield f"acl {acl} var(txn.lb_page_server,+) -m str +"  # the variable is not set
+        yield f"acl {acl} {HAS_NO_PAGE_SERVER}"
     is_at_limit = f"{wait_for_server.has_just_rejected(proxy.section.name)} !{{ stopping }}"
     yield f"http-request return status 503 default-errorfiles if {_WILL_WAIT} {is_at_limit} {acl}"
 

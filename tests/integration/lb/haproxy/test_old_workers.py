@@ -60,6 +60,13 @@ def test_old_worker_is_routed_to_the_servers_in_rotation(old, current, targets, 
     assert list(legacy_commands(*tables)) == expected
 
 
+def test_workers_of_an_earlier_release_are_spread_over_the_servers_with_safe_names():
+    unsafe = {ServerName("web", "x);stop"): ServerView(Traffic.ACTIVE, weight=256)}
+    old, current = servers(UP, UP, UP) | unsafe, servers(DRAIN, UP, UP) | unsafe
+    targets = {line.split()[-1] for pid in range(100, 110) for line in legacy_commands(old, current, pid)}
+    assert targets == {"str(b)", "str(c)"}
+
+
 @given(st.lists(st.integers(1, 256), min_size=1), st.integers(1, 40))
 def test_no_server_gets_more_than_one_and_a_half_times_its_share(weights, copies):
     weights = weights * copies

@@ -326,7 +326,10 @@ async def test_closed_server_that_returns_before_its_deletion_must_pass_a_health
         await command(site, f"set server {A} check-port {new_port}")
         returned = {"a": new_port} if moves else slow
         await swap(applier, content(site, returned | quick, NEVER_DOWN))
-        assert not (await view_of_a(site)).is_usable
+        server = await view_of_a(site)
+        assert not server.is_reachable
+        if not moves:  # a move can need a reload, until which the server stays in maintenance
+            assert server.is_down
         gate.open()
         await nursery.start(WebServer("a", 0).run, HOST, new_port)
         await serve(site, "a", "b")

@@ -12,6 +12,7 @@ def test_each_traffic_state_is_usable_down_drained_or_without_weight():
     assert having("is_usable") == {Traffic.ACTIVE, Traffic.BACKUP, Traffic.STANDBY}
     assert having("is_drained") == {Traffic.DRAINED, Traffic.MAINTENANCE}
     assert having("is_down") == {Traffic.DOWN}
+    assert having("is_reachable") == having("is_usable") | {Traffic.DRAINED, Traffic.NO_WEIGHT}
 
 
 @pytest.mark.parametrize(
