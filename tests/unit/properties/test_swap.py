@@ -3,7 +3,7 @@
 import errno
 import os
 import stat
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from itertools import count, groupby
 from pathlib import Path
@@ -162,10 +162,16 @@ class Swaps(RuleBasedStateMachine):
             self.attempt(lambda: self.file.swap(b"invalid"), TARGET, self.disk.read(TARGET))
 
     @precondition(lambda self: self.path.exists())
-    @rule()
-    def swap_while_an_editor_writes(self):
-        with self.path.open("ab"), pytest.raises(SwapError):
+    @rule(opens_before=st.sampled_from(("renameat2", "open")))
+    def swap_while_an_editor_writes(self, opens_before):
+        def open_editor(call):
+            if call == opens_before:
+                editors.enter_context(self.path.open("ab"))
+
+        content = self.disk.read(TARGET)
+        with ExitStack() as editors, self.disk.watched(open_editor), pytest.raises(SwapError):
             self.file.swap(b"global", may_replace=[self.known], should_validate=False)
+        assert self.disk.read(TARGET) == content, "the editor writes to a file that was replaced"
 
     @precondition(lambda self: self.unsaved_edit)
     @rule(fault=faults, at=call_numbers)

@@ -243,6 +243,8 @@ def test_streams_match_the_oracle_with_all_layers_combined(
         sent = oracle.stream(data, key=key, version=version, **layers)
         envelope = {"encryption": keyring(KEYS[0], key), "label": label, "header": b"" if reply else None}
         assert read_stream(sent, chunk, **envelope) == value
+        # Encryption and compression hide the chunks from the parser.
+        assert read_stream(data, chunk, encryption=None) == value
     for mismatch in ({"encryption": keyring(b"x" * 16)}, {"header": b"pink"}, {"header": b"blu"}):
         with pytest.raises(RemoteProtocolError):
             read_stream(sent, chunk, **envelope | mismatch)

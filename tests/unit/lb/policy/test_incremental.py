@@ -1,9 +1,11 @@
 """A decision or a plan that skips the unchanged servers equals the one that looks at all servers."""
 
 from hashlib import sha256
+from itertools import chain
 
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import asdict, replace
 
 from gossip.serf.effects import MemberJoined, MemberReaped
 from lb.policy.health import Health
@@ -89,16 +91,29 @@ def test_decisions_do_not_depend_on_the_skipped_servers(restored, history, minim
         assert outcome(indexed, observed, known, now) == outcome(exhaustive, observed, known, now)
 
 
+def single_changes(registrations):
+    """Yield `registrations`, and then change one field of the first server at a time."""
+    yield registrations
+    if registrations:
+        first, *others = registrations
+        changed = Registration(first.backend, "z", "10.0.0.2", 9, 7, "9", 25.0, has_invalid_weight=True)
+        for field, value in asdict(changed).items():
+            first = replace(first, **{field: value})
+            yield [first, *others]
+
+
 @given(st.lists(server_lists, max_size=4))
 def test_plan_does_not_depend_on_earlier_plans(history):
     config = PlanConfig(backends=BACKENDS, reserved_names=frozenset("c"), max_servers_per_backend=3)
     planner, before = Planner(config), make_plan((), config).plan
-    for registrations in history:
+    for registrations in chain.from_iterable(map(single_changes, history)):
         planned = planner.plan(registrations)
         assert planned == make_plan(registrations, config)
         plan = planned.plan
         assert plan.without(before) == [server for server in plan.servers if server not in before.servers]
-        assert plan.select([*KEYS, ("a", "unknown", "")]) == frozenset(plan.servers)
+        assert plan.select([*KEYS, *(each.key for each in registrations), ("a", "unknown", "")]) == frozenset(
+            plan.servers
+        )
         lines = [f"{s.backend} {s.name} {s.address} {s.id} {s.weight}" for s in plan.servers]
         assert plan.digest == sha256("\n".join(["backend api", "backend web", *lines]).encode()).hexdigest()
         before = plan
