@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 
 import msgspec
@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
+from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.old_worker_routing import MAP
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
@@ -80,6 +81,38 @@ async def test_connection_that_is_busy_during_a_move_gets_no_further_request(sit
             assert await client.get() == "new"
             table = await site.haproxy.runtime.table()
             assert (table.worker != first_worker) == table.reuses_moved_connections
+
+
+async def test_move_reloads_if_haproxy_does_not_say_whether_the_server_stayed_idle(site, nursery) -> None:
+    admin, path, moves = site.sockets.admin, site.directory / "r.sock", []
+
+    async def relay(client: trio.SocketStream) -> None:
+        line = await client.receive_some()
+        if b"set server web/a addr" in line:
+            moves.append(line)
+        elif moves and b"show stat" in line:
+            moves.clear()
+            await trio.sleep_forever()
+        with suppress(OSError, trio.BrokenResourceError):
+            async with await trio.open_unix_socket(admin) as haproxy:
+                await haproxy.send_all(line)
+                await haproxy.send_eof()
+                await client.send_all(b"".join([chunk async for chunk in haproxy]))
+
+    first, moved = site.content({"a": 1}), site.content({"a": 2})
+    async with site.running(first):
+        if not (await site.haproxy.runtime.table()).reuses_moved_connections:
+            pytest.skip("this HAProxy closes the connections to a former address")
+        listener = trio.socket.socket(trio.socket.AF_UNIX)
+        await listener.bind(str(path))
+        listener.listen()
+        nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
+        site.haproxy = HAProxy(msgspec.structs.replace(site.sockets, admin=path))
+        async with applying(site) as applier:
+            await start(site, applier, first)
+            applier.want(desired(moved, "a moved"))
+            await runs(site, moved)
+            await eventually_async(partial(reloads, site))
 
 
 async def test_old_worker_avoids_a_busy_server_that_has_moved(site: HAProxySite) -> None:
