@@ -1,6 +1,7 @@
-"""Runs the last release's manifests, and then the current ones, on two nodes. test_pages.py uses one node."""
+"""Brings running sites to the current manifests, on two nodes. test_pages.py uses one node."""
 
 import pytest
+import yaml
 
 from tests.e2e.containers.clusters.kubernetes import KubernetesSite, prepared_site
 from tests.e2e.containers.clusters.node import missing
@@ -15,17 +16,61 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
+EXISTING_DEPLOYMENT = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop, app.kubernetes.io/name: web}}
+    spec:
+      containers: [{name: shop, image: "registry.example/shop:1"}]
+"""
 
-def test_released_manifests_serve_and_their_upgrade_uses_both_nodes(request, tmp_path):
+
+@pytest.fixture
+def site(request, tmp_path):
     if reason := missing(*KubernetesSite.programs):
         pytest.skip(reason)
-    with prepared_site(2, request.getfixturevalue("images"), tmp_path) as site:
-        site.copy_released_manifests()
-        site.start()
-        site.wait_for_rotation()
+    with prepared_site(2, request.getfixturevalue("images"), tmp_path) as made:
+        yield made
 
-        site.type(f"cp -r {ROOT}/deploy/kubernetes/. gossip")
+
+def test_released_manifests_serve_and_their_upgrade_uses_both_nodes(site):
+    site.copy_released_manifests()
+    site.start()
+    site.wait_for_rotation()
+
+    site.type(f"cp -r {ROOT}/deploy/kubernetes/. gossip")
+    site.update("2")
+    site.type("kubectl rollout status deployment/haproxy")
+    site.wait_for_rotation()
+    assert site.workers_with("web") == site.workers_with("haproxy") == site.workers
+
+
+def copy_documented_parts(example, template):
+    """Change a pod template as the page's section "Use an existing Deployment" says."""
+    template["metadata"]["labels"]["gossip/member"] = "true"
+    source, pod = example["spec"], template["spec"]
+    pod["securityContext"] = {"fsGroup": source["securityContext"]["fsGroup"]}
+    for key in ("initContainers", "volumes", "topologySpreadConstraints"):
+        pod[key] = source[key]
+    pod["topologySpreadConstraints"][0]["labelSelector"] = {"matchLabels": {"app": "shop"}}
+    for key in ("image", "volumeMounts", "readinessProbe", "lifecycle"):
+        pod["containers"][0][key] = source["containers"][0][key]
+
+
+def test_existing_deployment_gets_requests_and_updates_without_a_failed_request(site):
+    site.type(f"kubectl apply -f - <<EOT{EXISTING_DEPLOYMENT}EOT\nkubectl rollout status deployment/web")
+    file, deployment = site.home / "site/gossip/web.yaml", yaml.safe_load(EXISTING_DEPLOYMENT)
+    example = next(yaml.safe_load_all(file.read_text()))
+    copy_documented_parts(example["spec"]["template"], deployment["spec"]["template"])
+    file.write_text(yaml.safe_dump(deployment))
+    site.start()
+    site.wait_for_rotation()
+
+    with site.load("update") as load:
         site.update("2")
-        site.type("kubectl rollout status deployment/haproxy")
-        site.wait_for_rotation()
-        assert site.workers_with("web") == site.workers_with("haproxy") == site.workers
+    assert not load.failures, load
+    assert site.workers_with("web") == site.workers
