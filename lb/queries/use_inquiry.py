@@ -14,7 +14,7 @@ from lb.policy.explain import statements
 from lb.policy.health import Health
 from lb.policy.plan import Server
 from lb.policy.rotation import Cause, Exclusion, Urgency
-from lb.policy.view import FULL_WEIGHT, CheckState, Responses, ServerName, Servers, ServerView, Traffic
+from lb.policy.view import FULL_WEIGHT, Check, CheckState, Responses, ServerName, Servers, ServerView, Traffic
 from lb.queries.backend_hosts import Snapshot
 from lb.queries.release_history import OldFault
 from lb.queries.replacement import CLIENTS_STAY, Baseline, baseline, can_move_clients, named_servers
@@ -53,7 +53,10 @@ class FreshCheck:
 
 
 class ServerJudge:
-    """Gives one server its verdict. An `is_legacy` query awaits no fresh check and no slow start."""
+    """Gives one server its verdict.
+
+    The older ``lb-use`` query (`is_legacy`) does not wait for a fresh check or a slow start.
+    """
 
     def __init__(self, *, is_legacy: bool) -> None:
         self._is_legacy = is_legacy
@@ -80,7 +83,7 @@ class ServerJudge:
         if urgency not in (None, Urgency.OPERATOR) and not is_excused:
             verdict = Verdict.UNHEALTHY if urgency is Urgency.FAULT else Verdict.PENDING
             return Report(verdict, statements(exclusions, server.member), fails_requests=is_ejected)
-        if is_down:
+        if is_down and not _is_coming_up(view.check):
             return Report(Verdict.UNHEALTHY, f"health check: {view.check.failure}")
         if view.check.exists and not is_fresh:
             return Report(Verdict.PENDING, "no new health check has finished yet")
@@ -102,8 +105,15 @@ class ServerJudge:
         return Report(Verdict.YES, "" if view.check.exists else "without a health check")
 
 
+def _is_coming_up(check: Check) -> bool:
+    """Return whether a DOWN server only awaits its checks, as at a load balancer that has just started."""
+    if check.state is CheckState.PASSED:
+        return check.is_changing
+    return check.state is CheckState.PENDING
+
+
 def _continues_old_fault(server: Server, snapshot: Snapshot) -> bool:
-    """Return whether an ejected `server` still serves some requests, and failed others before its deploy.
+    """Return whether an ejected `server` still serves some requests, and had errors before its deploy.
 
     The ejection then says nothing about the release. A soak still compares the failure rates.
     """
@@ -135,8 +145,8 @@ class ResponseCounts:
         hosts = snapshot.backend(backend).hosts.values()
         peers = snapshot.backend(backend).with_other_release(release) if release else []
         peers = peers or [host for host in hosts if host.is_undisturbed]
-        others = {host.name for host in hosts} - {host.name for host in peers}
-        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in others}
+        non_peers = {host.name for host in hosts} - {host.name for host in peers}
+        excluded = {each.full_name for each in snapshot.decisions.plan.servers if each.member in non_peers}
         excluded |= {each.full_name for each in outdated}
         names = (name for name in snapshot.servers or () if name.backend == backend)
         counted = (name for name in names if name in own or name not in excluded)
@@ -158,7 +168,7 @@ class UseInquiry:
     """Polls whether a member is in rotation. `is_legacy` is explained in `ServerJudge`."""
 
     def __init__(self, *, is_legacy: bool) -> None:
-        self.outdated: Sequence[Server] = ()  # see `lb.queries.replacement`
+        self.outdated: Sequence[Server] = ()  # old servers whose sticky clients are being moved away
         self._baselines: dict[str, Baseline] = {}  # of the outdated servers, by backend
         self._judges: dict[Server, ServerJudge] = defaultdict(lambda: ServerJudge(is_legacy=is_legacy))
         self._counts: dict[str, ResponseCounts] = defaultdict(ResponseCounts)
@@ -171,7 +181,7 @@ class UseInquiry:
         snapshot: Snapshot,
         accepted: Collection[ServerName] = (),
     ) -> Report:
-        """Take one poll. The responses of the `accepted` containers count as the subject's own."""
+        """Take one poll. The release's earlier containers (`accepted`) count as part of the subject."""
         if deploy is not None:  # first, because the verdicts depend on the host's fault before this deploy
             for backend in subject.backends:
                 snapshot.history.note_installation((backend, deploy.member))
@@ -201,7 +211,7 @@ class UseInquiry:
         )
 
     def poll_soak(self, step: Replacement, subject: Subject, views: Servers, snapshot: Snapshot) -> Report:
-        """Take one poll of a new container. While it is in use, the old one's sticky servers are outdated."""
+        """Take one poll of a new container. While it serves, move sticky clients off the old container."""
         member, rates = subject.member, snapshot.error_rates
         old = (each for each in named_servers(step.old, member, snapshot) if each.backend in subject.backends)
         sticky = [each for each in old if each.backend in snapshot.decisions.sticky_backends]

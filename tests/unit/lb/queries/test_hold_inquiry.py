@@ -59,6 +59,18 @@ def test_a_server_that_gets_no_requests_yet_is_reported_with_the_reason(balancer
     assert use(balancer, "a", b"web") == USED
 
 
+@pytest.mark.parametrize(
+    ("check", "verdict"),
+    [
+        (Check(CheckState.PENDING), Verdict.PENDING),
+        (Check(CheckState.PASSED, is_changing=True), Verdict.PENDING),  # with "rise 2"
+        (Check(CheckState.PASSED), Verdict.UNHEALTHY),  # marked down by a command or an agent check
+    ],
+)
+def test_a_down_server_that_only_awaits_its_checks_is_not_unhealthy(balancer, check, verdict):
+    assert verdicts(balancer, (0, replace(DOWN, check=check))) == [verdict]
+
+
 def test_a_service_that_is_not_back_yet_is_unused(balancer):
     balancer.retag("a", {"out.web": "80", "svc.api": "81"})
     assert (
