@@ -167,7 +167,16 @@ class RealHost:
     async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         is_own = endpoint[0] == self._advertised_host
-        return service_probe.probe(endpoint, check, headers, wait, is_own=is_own)
+        return service_probe.probe(
+            endpoint, check, headers, wait, is_own=is_own, while_waiting=self._stay_connected
+        )
+
+    def _stay_connected(self) -> None:
+        """Reconnect to an agent that has restarted, before that agent gives the deploy up."""
+        for _ in range(2):  # the first attempt notices that the old connection is closed
+            with suppress(AgentLostError), self._connected() as client:
+                client.stats()
+                return
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the sockets that listen at `endpoint`."""

@@ -3,7 +3,7 @@
 import select
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from ipaddress import IPv4Address, IPv6Address
 
@@ -23,8 +23,22 @@ MAX_RESPONSE_TIME = 300.0
 """The longest wait of one probe, in seconds. It limits the open connections."""
 
 
+class _Wait:
+    """The deadline of a probe that begins now, and the caller's work meanwhile."""
+
+    def __init__(self, seconds: float, meanwhile: Callable[[], None]) -> None:
+        self.deadline = time.monotonic() + min(seconds, MAX_RESPONSE_TIME)
+        self.meanwhile = meanwhile
+
+
 def probe(
-    endpoint: Endpoint, check: str, headers: Headers, seconds: float = 0.0, *, is_own: bool = False
+    endpoint: Endpoint,
+    check: str,
+    headers: Headers,
+    seconds: float = 0.0,
+    *,
+    is_own: bool = False,
+    while_waiting: Callable[[], None] = lambda: None,
 ) -> ProbeResult:
     """Return whether the service at `endpoint` is ready.
 
@@ -35,6 +49,7 @@ def probe(
         headers: those of the load balancers' health check.
         seconds: how long the response may take. It gets at least `RESPONSE_TIMEOUT`.
         is_own: whether `endpoint` has the address that this host advertises.
+        while_waiting: called before each further connection, until the response arrives.
     """
     for address in _addresses(endpoint, is_own=is_own):
         try:
@@ -42,7 +57,9 @@ def probe(
         except OSError:
             continue
         with connection:
-            return _request(connection, endpoint, check, headers, seconds) if check else ProbeResult()
+            if not check:
+                return ProbeResult()
+            return _request(connection, endpoint, check, headers, _Wait(seconds, while_waiting))
     return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
 
 
@@ -68,15 +85,14 @@ def _is_local(host: str) -> bool:
 
 
 def _request(
-    connection: socket.socket, endpoint: Endpoint, check: str, headers: Headers, seconds: float
+    connection: socket.socket, endpoint: Endpoint, check: str, headers: Headers, wait: _Wait
 ) -> ProbeResult:
     """Request `check` over `connection`."""
     sent = CheckRequest(endpoint, check, dict(headers))
     request = f"GET {sent.path} at {host_port(*endpoint)}"
-    deadline = time.monotonic() + min(seconds, MAX_RESPONSE_TIME)
     try:
         address = connection.getpeername()[:2]
-        status = _first_status(sent, connection, deadline)
+        status = _first_status(sent, connection, wait)
     except TimeoutError:
         return ProbeResult(f"{request} gets no response", has_timed_out=True)
     except OSError as error:
@@ -90,18 +106,18 @@ def _request(
     if retry := sent.retry_for(status):
         connection.close()  # a server with one worker may wait for that
         with suppress(OSError), socket.create_connection(address, CONNECT_TIMEOUT) as second:
-            if second_status := _first_status(retry, second, deadline):
+            if second_status := _first_status(retry, second, wait):
                 sent, status = retry, second_status
     return _result(request, status, sent.headers["Host"])
 
 
-def _first_status(request: CheckRequest, first: socket.socket, deadline: float) -> int | None:
+def _first_status(request: CheckRequest, first: socket.socket, wait: _Wait) -> int | None:
     """Send `request` until `first` has a response or a later connection passes, and return the status.
 
     An application that is loading may accept a connection and never respond to it, so new connections are
     needed. A slow page needs the earlier connections to stay open, and may reject the later ones meanwhile.
     """
-    deadline = max(deadline, time.monotonic() + RESPONSE_TIMEOUT)
+    deadline = max(wait.deadline, time.monotonic() + RESPONSE_TIMEOUT)
     address, connections = first.getpeername()[:2], [first]
     interval, status = HEDGE_INTERVAL, None
     request.send(first)
@@ -120,6 +136,7 @@ def _first_status(request: CheckRequest, first: socket.socket, deadline: float) 
                 interval = PROBE_INTERVAL  # `first` may never get a response
             elif remaining > interval:
                 interval = HEDGE_INTERVAL
+                wait.meanwhile()
                 with suppress(OSError):  # the application may be too busy with the first request
                     connection = later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
                     request.send(connection)
