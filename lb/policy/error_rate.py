@@ -269,10 +269,12 @@ def _ends(
     maybe_ended = max(0, was_open.maybe_ended - cancelled) + ended_tunnels - own_tunnels
     informed -= own_tunnels
     waiting, informed = max(0, in_flight - informed), min(informed, in_flight)
-    declined = min(max(0, declined - aborts), after.requests - waiting)
+    maybe_ended = min(maybe_ended, informed)
+    with_final = after.requests - waiting - (informed - maybe_ended)
+    declined = min(max(0, declined - aborts), with_final)
     responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned)
     credited = informed if has_tunnels else 0
-    still_open = _Open(waiting, informed, declined, credited, min(maybe_ended, informed))
+    still_open = _Open(waiting, informed, declined, credited, maybe_ended)
     return _Ends(responses, lost, truncated, still_open)
 
 

@@ -141,11 +141,13 @@ def test_open_websockets_pass_a_soak_even_after_a_reload(version):
 @versions
 @pytest.mark.parametrize("name", ["close after continue", "reset after continue", "hints, close in the body"])
 def test_open_websockets_and_earlier_404s_excuse_no_failure(version, name):
-    replay = Replay(EARLIER_WEBSOCKET)
-    replay.poll(*find(version, "not found").steps * 5)
-    replay.poll(*find(version, "WebSocket, server closes").steps[:2] * 5)
-    replay.poll(*find(version, name).steps)
-    assert (replay.rates.total(A), replay.rates.waiting(A)) == (Responses(11, 1), 0)
+    not_found, websocket = find(version, "not found").steps, find(version, "WebSocket, server closes").steps
+    for first, second in permutations((not_found, websocket[:2])):
+        replay = Replay(EARLIER_WEBSOCKET)
+        replay.poll(*first * 5)
+        replay.poll(*second * 5)
+        replay.poll(*find(version, name).steps)
+        assert (replay.rates.total(A), replay.rates.waiting(A)) == (Responses(11, 1), 0)
 
 
 @versions
