@@ -119,7 +119,7 @@ def test_node_drain_loses_nothing(site: SwarmSite) -> None:
     spread(site)
     host = site.rig.hosts[2]
     with compared(site, "node drain") as (ours, _):
-        site.type(*blocks(PAGE, "Scale"))
+        site.type(blocks(PAGE, "Scale")[0])
         wait_until(lambda: not host.docker("ps", "-q"), "the host is empty")
         site.wait_for_rotation()
     site.docker("node", "update", "--availability=active", host.name)

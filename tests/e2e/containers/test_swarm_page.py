@@ -29,7 +29,7 @@ def test_stack_starts_drains_a_host_and_serves_https(images: Images, compose_v2:
         site.move_from_compose()
 
         with site.load() as load:
-            site.type(*blocks(PAGE, "Scale"))
+            site.type(blocks(PAGE, "Scale")[0])
             wait_until(lambda: not site.rig.hosts[2].docker("ps", "-q"), "the third host is empty")
         assert not load.failures, load
 

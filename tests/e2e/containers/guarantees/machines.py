@@ -128,13 +128,14 @@ class RedundantSwarm(Swarm, Redundant):
         return {host.name for host in self.site.containers("shop_web").values()}
 
     def spread(self) -> None:
-        self.type("docker service update --force shop_web")
+        _, command = blocks(SWARM, "Scale")
+        self.type(command)
 
     def is_lost(self, machine: Machine) -> bool:
         return self.site.docker("node", "inspect", "-f", "{{.Status.State}}", machine.name) == "down"
 
     def maintain(self, machine: DockerHost) -> None:
-        (command,) = blocks(SWARM, "Scale")
+        command, _ = blocks(SWARM, "Scale")
         command = command.replace("10.0.0.3", machine.address)
         self.type(command)
         wait_until(lambda: not machine.docker("ps", "-q"), "the host is empty")
