@@ -40,7 +40,7 @@ spec:
             failureThreshold: 150
           # An unready pod loses its clients. So this probe also passes without gossip-lb, on a busy node, and at maxconn.
           readinessProbe:
-            exec: {command: [/run/service/app/data/check]}
+            exec: {command: [timeout, "10", /run/service/app/data/check]} # connecting to a hung HAProxy blocks
             periodSeconds: 2
             timeoutSeconds: 60
           lifecycle:
