@@ -72,7 +72,11 @@ def keep_in_response(proxy: Proxy) -> Iterator[str]:
 
 
 def _undo_expiry(name: str) -> Iterator[str]:
-    """Yield the rules that replace an expired cookie with the saved cookie, and delete an empty result."""
+    """Yield the rules that replace an expired cookie with the saved cookie.
+
+    Without a saved cookie, the header becomes empty. That header is deleted only if no other cookie precedes
+    it, because ``del-header`` deletes all cookies.
+    """
     expired = f"'^{re.escape(name)}=; Expires=.*'"
     yield f"http-after-response replace-header Set-Cookie {expired} {_SAVED_COOKIE} if {HAS_WAITED}"
     yield f"http-after-response del-header Set-Cookie if {HAS_WAITED} {{ res.fhdr(set-cookie,1) -m len 0 }}"

@@ -49,6 +49,7 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
 
 
 def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
+    # Set the variable that `_WILL_WAIT` tests.
     yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
@@ -98,15 +99,17 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
 
 
 def _reject_without_script(proxy: Proxy) -> Iterator[str]:
-    """Yield the rule that rejects without Lua. A rejection in Lua costs as much as five served requests.
+    """Yield the rule that sends a 503 without Lua while too many requests wait.
+
+    A rejection in Lua costs as much as five served requests.
 
     The rule precedes the operator's rules, so it must spare each request that could get another response.
     Only the 401 of `basic_auth` becomes a 503, so that rejections stay cheap for a site with a password.
     """
     if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
         return
-    # A sticky client can still reach a draining server. So the ACL's lines are alternatives:
-    # no server drains, or the client cannot be sticky.
+    # A sticky client can still reach a draining server. So reject only if no server drains, or if the client
+    # cannot be sticky. HAProxy joins the lines of an ACL with OR.
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # `proxy` lacks the rules of `page_cookie`, which are added later
@@ -126,7 +129,8 @@ def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
 def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the rules that give a request an ID, and keep that ID in a stick table during the first pass.
 
-    Unread data hides from the listener that a client has gone. So the script checks for the ID instead.
+    The listener cannot see a disconnect behind an unread request body. So the script ends the wait when the
+    first pass stops tracking the ID.
     """
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"

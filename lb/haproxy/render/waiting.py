@@ -20,7 +20,7 @@ Each pass is an HTTP transaction with its own ``txn.`` variables. A request take
 After a reload, the old worker gets no more servers. So it ends each wait at once, and the backup server takes
 the request to the new worker's listener. The socket is abstract, because a chroot would hide a file.
 
-This module decides which backends can wait like that. The others get a single rule that waits before the
+This module decides which backends can use the listener. The others get a single rule that waits before the
 first connection attempt. Its sibling modules do the rest:
 
 - `wait_blockers` finds the operator's lines that would not work in two passes.
