@@ -16,6 +16,7 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
+SHOP_USER = 4321
 EXISTING_DEPLOYMENT = """
 apiVersion: apps/v1
 kind: Deployment
@@ -53,7 +54,7 @@ def copy_documented_parts(example, template):
     """Change a pod template as the page's section "Use an existing Deployment" says."""
     template["metadata"]["labels"]["gossip/member"] = "true"
     source, pod = example["spec"], template["spec"]
-    pod["securityContext"] = {"fsGroup": source["securityContext"]["fsGroup"]}
+    pod["securityContext"] = {"fsGroup": source["securityContext"]["fsGroup"], "runAsUser": SHOP_USER}
     for key in ("initContainers", "volumes", "topologySpreadConstraints"):
         pod[key] = source[key]
     pod["topologySpreadConstraints"][0]["labelSelector"] = {"matchLabels": {"app": "shop"}}
