@@ -33,6 +33,8 @@ mode = "{cell.mode}"
 wait_for_server = "{wait}"
 [lb.haproxy]
 hard_stop_after = "{hard_stop_after}"
+# On a slow machine, a browser's pause would reach the default of 10 s, and race with that timeout.
+timeout_http_keep_alive = "1h"
 [lb.routes]
 "*" = "web"
 [lb.backend.web]

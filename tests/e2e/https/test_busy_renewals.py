@@ -36,7 +36,8 @@ pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(900)]
 RENEWALS, STREAMS, PORT = 20, 2000, 8443
 VERSION_0_9_0 = "f37d215"
 CRASHING = (sys.executable, "-P", crashing_balancer.__file__)
-TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\n'
+TIMEOUTS = '[lb.haproxy]\nhard_stop_after = "1s"\ntimeout_http_keep_alive = "1h"\n'
+"""With the default keep-alive timeout, a stalled client may send a POST while its connection expires."""
 HTTPS = f'[lb.https]\ncertificates = "{{folder}}/certificates"\nlisten = ["{{address}}:{PORT}"]\n'
 
 
