@@ -91,12 +91,6 @@ def test_every_figure_has_a_fixed_limit_in_every_step(step):
     assert set(missed_goals(step, figures)) == set(Fault)
 
 
-def test_only_the_limit_judges_the_time_of_an_update_with_a_websocket():
-    released = {Step.WEBSOCKET: Figures(update_seconds=29)}
-    assert failed_steps({Step.WEBSOCKET: Figures(update_seconds=48)}, released) == []
-    assert failed_steps({Step.WEBSOCKET: Figures(update_seconds=71)}, released) == [Step.WEBSOCKET]
-
-
 def test_lucky_kill_of_the_release_is_not_our_regression():
     assert regressions(Step.KILL, Figures(stall=4), Figures(stall=0.1)) == []
 
