@@ -91,6 +91,11 @@ def test_every_figure_has_a_fixed_limit_in_every_step(step):
     assert set(missed_goals(step, figures)) == set(Fault)
 
 
+def test_limit_applies_to_an_update_with_a_websocket_even_if_the_release_is_as_slow():
+    slow = {Step.WEBSOCKET: Figures(update_seconds=71)}
+    assert failed_steps(slow, slow) == [Step.WEBSOCKET]
+
+
 def test_lucky_kill_of_the_release_is_not_our_regression():
     assert regressions(Step.KILL, Figures(stall=4), Figures(stall=0.1)) == []
 
