@@ -11,6 +11,7 @@ from lb.haproxy.api.command_socket import CommandSocket, HAProxyError
 from lb.haproxy.api.server_table import COMMAND, MAX_PARTIAL_BACKENDS, TableReader
 from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName
+from tests.support.unix_server import serving_unix
 
 pytestmark = pytest.mark.trio
 ALL = ["all"]
@@ -61,14 +62,9 @@ def row(*, running: int = 2, admin: int = 0, check: int = 6) -> str:
 async def known_worker(folder: Path) -> AsyncIterator[Worker]:
     """Yield a worker whose servers have been read once."""
     worker = Worker(folder / "a.sock")
-    with trio.socket.socket(trio.socket.AF_UNIX) as listener:
-        await listener.bind(str(folder / "a.sock"))
-        listener.listen()
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(trio.serve_listeners, worker.serve, [trio.SocketListener(listener)])
-            assert await worker.requests_for([FIRST]) == ALL
-            yield worker
-            nursery.cancel_scope.cancel()
+    async with serving_unix(folder / "a.sock", worker.serve):
+        assert await worker.requests_for([FIRST]) == ALL
+        yield worker
 
 
 @pytest.mark.parametrize(

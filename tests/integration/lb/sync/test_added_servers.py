@@ -22,6 +22,7 @@ from tests.integration.lb.sync.applier_harness import (
 from tests.integration.lb.sync.external_changes_harness import reloads
 from tests.integration.lb.sync.runtime_update_harness import serve, start
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
+from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -48,10 +49,7 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
             if is_cut:
                 line = b";".join(line.split(b";")[:executed]) + b"\n"
                 await trio.sleep(1.6 if is_late else 0)
-            async with await trio.open_unix_socket(admin) as haproxy:
-                await haproxy.send_all(line)
-                await haproxy.send_eof()
-                reply = b"".join([chunk async for chunk in haproxy])
+            reply = await forward(line, admin)
             with suppress(trio.BrokenResourceError):
                 await client.send_all(b"" if is_cut else reply)
 
@@ -60,22 +58,16 @@ async def test_server_serves_although_the_commands_that_add_it_are_cut_short(
 
     config = msgspec.structs.replace(QUICK, min_reload_interval=300.0)
     async with web_servers("a", "b") as ports, site.running(old := site.content({"a": ports["a"]})):
-        with trio.socket.socket(trio.socket.AF_UNIX) as listener:
-            await listener.bind(str(path))
-            listener.listen()
-            site.haproxy = HAProxy(
-                msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0 if is_late else 20.0
-            )
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
-                async with applying(site, config) as applier:
-                    await start(site, applier, old)
-                    delay_reloads(applier)
-                    applier.want(desired(site.content(ports), "b joined"))
-                    await serve(site, "a", "b")
-                    await eventually_async(is_checked)
-                    assert await applier._target.admin_states.set_by_operator() == {}
-                nursery.cancel_scope.cancel()
+        site.haproxy = HAProxy(
+            msgspec.structs.replace(site.sockets, admin=path), runtime_timeout=1.0 if is_late else 20.0
+        )
+        async with serving_unix(path, relay), applying(site, config) as applier:
+            await start(site, applier, old)
+            delay_reloads(applier)
+            applier.want(desired(site.content(ports), "b joined"))
+            await serve(site, "a", "b")
+            await eventually_async(is_checked)
+            assert await applier._target.admin_states.set_by_operator() == {}
 
 
 async def test_health_check_of_an_added_server_uses_the_proxy_protocol(site: HAProxySite, nursery) -> None:

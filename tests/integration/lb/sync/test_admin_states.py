@@ -25,6 +25,7 @@ from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
+from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async
 
 A, B, C = (ServerName("web", name) for name in "abc")
@@ -237,29 +238,21 @@ def test_damaged_states_are_reported_and_none_is_awaited(tmp_path, caplog):
     assert "cannot read the states that a person set" in caplog.messages
 
 
-async def relay_without_answers_to_orders(stream, admin) -> None:
-    """Pass a line to HAProxy at `admin`; of an order, its author does not live to see the answer."""
-    async with stream, await trio.open_unix_socket(str(admin)) as haproxy:
-        command = await stream.receive_some()
-        await haproxy.send_all(command)
-        await haproxy.send_eof()
-        while answer := await haproxy.receive_some():
-            if not command.startswith(b"set server"):
-                await stream.send_all(answer)
-        if command.startswith(b"set server"):
-            await trio.sleep_forever()
+async def relay_without_confirming_states(stream, admin) -> None:
+    """Pass a line to HAProxy at `admin`, but never pass on the response to ``set server``."""
+    command = await stream.receive_some()
+    response = await forward(command, admin)
+    if command.startswith(b"set server"):
+        await trio.sleep_forever()
+    await stream.send_all(response)
 
 
 @pytest.mark.haproxy
 @pytest.mark.trio
 async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
     file, relay = ConfigFile(site.config, Validator()), site.directory / "relay.sock"
-    async with site.running(site.content({"a": 1})), trio.open_nursery() as nursery:
-        listener = trio.socket.socket(trio.socket.AF_UNIX)
-        await listener.bind(str(relay))
-        listener.listen()
-        passed = partial(relay_without_answers_to_orders, admin=site.sockets.admin)
-        nursery.start_soon(trio.serve_listeners, passed, [trio.SocketListener(listener)])
+    handler = partial(relay_without_confirming_states, admin=site.sockets.admin)
+    async with site.running(site.content({"a": 1})), serving_unix(relay, handler):
         relayed = HAProxy(replace(site.sockets, admin=relay), runtime_timeout=60.0)
         dying = AdminStates(relayed, WorkerRecordStore(file), trio.lowlevel.checkpoint)
         dying.drain(frozenset({A}))
@@ -270,7 +263,6 @@ async def test_a_drain_is_known_as_ours_after_a_crash_in_the_middle_of_it(site):
         assert await state_of(site, A) is AdminState.DRAIN
         await sync_target(site).admin_states.reconcile()
         assert await state_of(site, A) is AdminState.READY
-        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.haproxy
@@ -396,18 +388,10 @@ async def test_a_drain_that_timed_out_stays_ours_while_haproxy_may_still_execute
                 delayed.append(line)
                 mock_clock.jump(60)
                 await trio.sleep_forever()
-            async with await trio.open_unix_socket(str(site.sockets.admin)) as haproxy:
-                await haproxy.send_all(line)
-                await haproxy.send_eof()
-                async for response in haproxy:
-                    await stream.send_all(response)
+            await stream.send_all(await forward(line, site.sockets.admin))
 
     mock_clock.rate = 1
-    async with site.running(site.content({"a": 1})), trio.open_nursery() as nursery:
-        listener = trio.socket.socket(trio.socket.AF_UNIX)
-        await listener.bind(str(relay))
-        listener.listen()
-        nursery.start_soon(trio.serve_listeners, delay_first_command, [trio.SocketListener(listener)])
+    async with site.running(site.content({"a": 1})), serving_unix(relay, delay_first_command):
         store = WorkerRecordStore(ConfigFile(site.config, Validator()))
         states = AdminStates(HAProxy(replace(site.sockets, admin=relay)), store, trio.lowlevel.checkpoint)
         mock_clock.rate = 0
@@ -425,7 +409,6 @@ async def test_a_drain_that_timed_out_stays_ours_while_haproxy_may_still_execute
                 mock_clock.jump(LATE_COMMAND_TIME)
         finally:
             mock_clock.rate = 1
-        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.trio

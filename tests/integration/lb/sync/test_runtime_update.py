@@ -35,6 +35,7 @@ from tests.integration.lb.sync.applier_harness import (
 from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads
 from tests.integration.lb.sync.runtime_update_harness import names, serve, start
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
+from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
@@ -83,32 +84,24 @@ async def test_connection_that_is_busy_during_a_move_gets_no_further_request(sit
             assert (table.worker != first_worker) == table.reuses_moved_connections
 
 
-async def test_move_reloads_if_haproxy_does_not_say_whether_the_server_stayed_idle(site, nursery) -> None:
+async def test_move_reloads_if_haproxy_does_not_say_whether_the_server_stayed_idle(site) -> None:
     admin, path, moves = site.sockets.admin, site.directory / "r.sock", []
 
     async def relay(client: trio.SocketStream) -> None:
         line = await client.receive_some()
         if b"set server web/a addr" in line:
             moves.append(line)
-        elif moves and b"show stat" in line:
-            moves.clear()
+        elif moves and b"show stat #" in line:  # only the readings of single backends
             await trio.sleep_forever()
         with suppress(OSError, trio.BrokenResourceError):
-            async with await trio.open_unix_socket(admin) as haproxy:
-                await haproxy.send_all(line)
-                await haproxy.send_eof()
-                await client.send_all(b"".join([chunk async for chunk in haproxy]))
+            await client.send_all(await forward(line, admin))
 
     first, moved = site.content({"a": 1}), site.content({"a": 2})
     async with site.running(first):
         if not (await site.haproxy.runtime.table()).reuses_moved_connections:
             pytest.skip("this HAProxy closes the connections to a former address")
-        listener = trio.socket.socket(trio.socket.AF_UNIX)
-        await listener.bind(str(path))
-        listener.listen()
-        nursery.start_soon(trio.serve_listeners, relay, [trio.SocketListener(listener)])
         site.haproxy = HAProxy(msgspec.structs.replace(site.sockets, admin=path))
-        async with applying(site) as applier:
+        async with serving_unix(path, relay), applying(site) as applier:
             await start(site, applier, first)
             applier.want(desired(moved, "a moved"))
             await runs(site, moved)
