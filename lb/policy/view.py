@@ -97,6 +97,11 @@ class Check(Struct, frozen=True, gc=False):
         return self.state not in (CheckState.NONE, CheckState.PENDING, CheckState.PASSED)
 
     @property
+    def is_undecided(self) -> bool:
+        """Whether the server's state awaits its first check, or further checks."""
+        return self.state is CheckState.PENDING or self.is_changing
+
+    @property
     def has_timed_out(self) -> bool:
         """Whether the check got no reaction at all."""
         return self.state in (CheckState.UNREACHABLE, CheckState.SLOW)

@@ -21,7 +21,7 @@ from lb.policy.explain import ALSO, statements
 from lb.policy.page_drains import GRACE_PERIOD
 from lb.policy.plan import Server
 from lb.policy.rotation import Cause, Exclusion, hold_exclusion
-from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
+from lb.policy.view import ServerName, Servers, ServerView, Traffic
 from lb.status.command_results import SEE_STATUS, CommandOutcome, FreezeResult, ServerGroup
 from lb.status.reporter import StatusReporter
 from lb.status.server_history import failure_text
@@ -163,7 +163,7 @@ class Outcomes:
                 continue
             is_drained = row.is_drained and name in drained_by_us
             is_pending = row.is_usable if name in wanted else is_drained
-            if is_pending or _awaits_check(row):
+            if is_pending or row.check.is_undecided:
                 return False
         return self._awaited_handovers(rows).isdisjoint(backends)
 
@@ -233,11 +233,6 @@ class Outcomes:
         holds = member.holds_of(server) if member is not None and member.is_present else []
         checking = [hold_exclusion(hold) for hold in holds if hold.phase is Phase.CHECKING]
         return [*decisions.exclusions(server.key), *checking]
-
-
-def _awaits_check(row: ServerView) -> bool:
-    """Return whether the next health checks may change the server's state."""
-    return row.check.state is CheckState.PENDING or row.check.is_changing
 
 
 def _grouped(results: Mapping[ServerName, tuple[bool, str | Traffic]]) -> tuple[ServerGroup, ...]:

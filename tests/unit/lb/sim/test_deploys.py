@@ -12,7 +12,7 @@ from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
 from lb.queries import turn_report
-from lb.queries.use_inquiry import FreshCheck
+from lb.queries.server_judge import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import (
     FRESH_CHECK,
