@@ -60,14 +60,19 @@ def keep_in_response(proxy: Proxy) -> Iterator[str]:
     is_sticky_cookie = f"{{ {_LAST_COOKIE} -m beg -- '{name}=' }}"
     yield f"http-response set-var(txn.lb_cookie) {_LAST_COOKIE} if {HAS_WAITED} {is_sticky_cookie}"
     yield from _undo_expiry(name)
-    if "preserve" in line.words:
-        return
-    # Without a wait, HAProxy inserts the cookie after the operator's ``http-response`` rules. So hide the
-    # cookie from those rules, and add it again afterwards.
+    if "preserve" not in line.words:  # with ``preserve``, the cookie may be the application's own
+        yield from _insert_again(is_sticky_cookie, has_nocache="nocache" in line.words)
+
+
+def _insert_again(is_sticky_cookie: str, *, has_nocache: bool) -> Iterator[str]:
+    """Yield the rules that hide the cookie from the operator's ``http-response`` rules, as without a wait.
+
+    The ``http-after-response`` rules run later. They add the cookie, unless `_undo_expiry` has done so.
+    """
     add_header = "http-after-response add-header"
     yield f"http-response lua.gossip_remove_last_cookie if {_HAS_SAVED_COOKIE}"
     yield f"{add_header} Set-Cookie {_SAVED_COOKIE} if {_HAS_SAVED_COOKIE} !{is_sticky_cookie}"
-    if "nocache" in line.words:
+    if has_nocache:
         yield f"{add_header} Cache-Control private if {_HAS_SAVED_COOKIE} {_IS_CACHEABLE}"
 
 

@@ -56,7 +56,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
         yield from _reject_without_script(proxy)
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
-    yield NO_SERVER_RULE
+    yield NO_SERVER_RULE  # sends the 503 for ``lb_no_server``
     yield from wait_cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
     if can_second_pass_retry(proxy, listener):  # only one pass may retry
@@ -86,8 +86,9 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
     """Return the server that leads to the listener. It cancels the default options that suit real servers."""
     words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
     words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
+    # `HAS_NO_SERVER` and `NO_SERVER_DRAINS` recognize the backup server by this maxconn and maxqueue.
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
-    words.append("send-proxy-v2 proxy-v2-options unique-id")  # the ID carries the deadline through a reload
+    words.append("send-proxy-v2 proxy-v2-options unique-id")  # carries ``lb_wait`` through a reload
     # HTTP/1.1 would lose the status of a gRPC call that has no message.
     servers = (line.words[3:] for line in proxy.section.lines if line.words[0].startswith("server"))
     options = list(pairwise(map(unquoted, chain(proxy.default_options, *servers))))
@@ -112,7 +113,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     # cannot be sticky. HAProxy joins the lines of an ACL with OR.
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
-    if affinity_of(proxy) is Affinity.NONE:  # `proxy` lacks the rules of `page_cookie`, which are added later
+    if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
         yield f"acl {acl} {HAS_NO_PAGE_SERVER}"
     is_at_limit = f"{wait_for_server.has_just_rejected(proxy.section.name)} !{{ stopping }}"
     yield f"http-request return status 503 default-errorfiles if {_WILL_WAIT} {is_at_limit} {acl}"
@@ -150,7 +151,8 @@ def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:
 def _skip_response_rules_in_one_pass(proxy: Proxy) -> Iterator[str]:
     """Yield the rules that skip the operator's response rules in one of the passes.
 
-    Those rules run in the first pass, unless they read the server, which only the second pass knows.
+    Those rules run in the first pass, unless they read the server, which only the second pass knows. An
+    error page comes from the first pass, so that pass never skips the rules for an error.
     """
     for keyword in RESPONSE_RULES:
         if proxy.find(keyword) is not None:

@@ -11,14 +11,18 @@ Each pass is an HTTP transaction with its own ``txn.`` variables. A request take
 
 1. The first pass sets ``lb_will_wait`` if the backend has only its backup server.
 2. The listener stores the deadline in ``lb_wait``, and the server of the sticky cookie in ``lb_sticky``. It
-   sets ``lb_untried`` if no pass has retried the request. Then the request waits.
-3. If the request may not wait or has waited in vain, the script sets ``lb_no_server``, which causes a 503.
+   sets ``lb_untried`` if no pass has retried the request, so that the second pass may. The request waits.
+3. If the request may not wait or has waited in vain, a Lua script sets ``lb_no_server``, which causes a 503.
 4. The second pass sets ``lb_responded`` when a server responds. Any other response is HAProxy's own.
 5. The first pass stores the status of HAProxy's own error in ``lb_error``, and sends its frontend's page
    instead. It keeps the sticky cookie that the second pass has inserted in ``lb_cookie``.
 
+A request that arrives after failed connection attempts has missed step 1. It still waits, but it loses its
+sticky server, and its wait counts towards ``timeout server``.
+
 After a reload, the old worker gets no more servers. So it ends each wait at once, and the backup server takes
-the request to the new worker's listener. The socket is abstract, because a chroot would hide a file.
+the request to the new worker's listener, for a further pass. The socket is abstract, because a chroot would
+hide a file.
 
 This module decides which backends can use the listener. The others get a single rule that waits before the
 first connection attempt. Its sibling modules do the rest:
@@ -132,11 +136,13 @@ def _can_route(frontend: Proxy, backend: str) -> bool:
 def _backlog(sections: Sequence[Section], backends: int) -> int:
     """Return a backlog at which the queues of all `backends` together stay below the global ``maxconn``.
 
-    The listener accepts nothing at that limit. If all clients were in its queues, none would ever leave.
+    Each waiting client needs a second connection, to the listener. If queued clients used up ``maxconn``, the
+    listener could never accept them.
     """
     lines = (line.words for section in sections if section.keyword == "global" for line in section.lines)
     limits = (int(words[-1]) for words in lines if words[0] == "maxconn" and words[-1].isdecimal())
-    return min([MAX_BACKLOG, *(max(1, limit // (backends + 3)) for limit in limits if limit)])
+    shares = backends + 3  # the spare shares are a margin for the connections that are not queued
+    return min([MAX_BACKLOG, *(max(1, limit // shares) for limit in limits if limit)])
 
 
 def _do_not_wait(proxy: Proxy) -> Waiting:
