@@ -1,7 +1,7 @@
 """Decides whether one server is healthy and in rotation after its deploy. This module does no I/O.
 
 - ``YES``: the server is healthy, and gets requests.
-- ``WITHHELD``: an operator or the configuration keeps requests away, which is not the deploy's fault.
+- ``WITHHELD``: the server gets no requests because of an operator, the configuration or an older fault.
 - ``PENDING``: the load balancer needs more time.
 - ``UNHEALTHY``: the server fails its health check, or fails requests.
 """
@@ -84,7 +84,7 @@ class ServerJudge:
             has_passed = self._check.has_passed(view)
             is_down = view.is_down or (check.has_failed and not check.is_changing)
         # At a load balancer that has just started, a healthy server is DOWN until its checks pass.
-        is_coming_up = check.is_undecided and not check.has_failed
+        is_coming_up = check.exists and check.is_undecided and not check.has_failed
         if is_down and not is_coming_up:
             return Report(Verdict.UNHEALTHY, f"health check: {check.failure}")
         if check.exists and not has_passed:

@@ -17,7 +17,7 @@ Each pass is an HTTP transaction with its own ``txn.`` variables. A request take
 5. The first pass stores the status of HAProxy's own error in ``lb_error``, and sends its frontend's page
    instead. It keeps the sticky cookie that the second pass has inserted in ``lb_cookie``.
 
-A request that arrives after failed connection attempts has missed step 1. It still waits, but it loses its
+A request that arrives after failed connection attempts has missed step 1. It still waits, but can lose its
 sticky server, and its wait counts towards ``timeout server``.
 
 After a reload, the old worker gets no more servers. So it ends each wait at once, and the backup server takes

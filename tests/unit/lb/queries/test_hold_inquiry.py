@@ -65,6 +65,7 @@ def test_a_server_that_gets_no_requests_yet_is_reported_with_the_reason(balancer
         (Check(CheckState.PENDING), Verdict.PENDING),
         (Check(CheckState.PASSED, is_changing=True), Verdict.PENDING),  # with "rise 2"
         (Check(CheckState.PASSED), Verdict.UNHEALTHY),  # marked down by a command or an agent check
+        (Check(is_changing=True), Verdict.UNHEALTHY),  # it tracks another server, and has no check to await
     ],
 )
 def test_a_down_server_that_only_awaits_its_checks_is_not_unhealthy(balancer, check, verdict):
