@@ -34,5 +34,11 @@ def test_timeouts_and_redirects_are_told_apart_from_other_results():
     assert [each.state for each in checks if not each.exists] == [CheckState.NONE]
 
 
+def test_check_is_undecided_before_its_first_result_and_while_it_contradicts_the_state():
+    assert [state for state in CheckState if Check(state).is_undecided] == [CheckState.PENDING]
+    assert Check(CheckState.PASSED, is_changing=True).is_undecided
+    assert Check(CheckState.REFUSED, is_changing=True).is_undecided
+
+
 def test_server_name_is_printed_as_in_haproxy():
     assert str(ServerName("web", "a")) == "web/a"
