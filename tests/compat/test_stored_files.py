@@ -99,6 +99,7 @@ def test_a_tags_file_has_its_tags(version, more):
         ("e339ba1", (7, 0, 1)),
         ("cc2239a", (4, 0, 5)),
         ("f37d215", (8, 0, 5)),
+        ("f3d4ed0", (6, 0, 5)),
     ],
 )
 def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):
