@@ -272,7 +272,8 @@ def _ends(
     maybe_ended = min(maybe_ended, informed)
     with_final = after.requests - waiting - (informed - maybe_ended)
     declined = min(max(0, declined - aborts), with_final)
-    responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned)
+    client_errors = _increase(before.client_errors, after.client_errors)
+    responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned, client_errors)
     credited = informed if has_tunnels else 0
     still_open = _Open(waiting, informed, declined, credited, maybe_ended)
     return _Ends(responses, lost, truncated, still_open)

@@ -162,6 +162,7 @@ class ServerView(Struct, frozen=True, gc=False):
     cookie: str = ""  # the value of its persistence cookie
     has_upgrades: bool = False  # it has sent a 1xx response, so its requests may be WebSockets
     queued: int = 0  # the `requests` that have not been sent to the server yet
+    client_errors: int = 0  # the 4xx among `responses`
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
     old_requests: int = 0  # in flight in processes that a reload has replaced
     check_interval: float = 2.0  # seconds from the end of a health check to the start of the next
@@ -202,6 +203,7 @@ class Responses(Struct, frozen=True, gc=False):
     errors: int = 0  # the 5xx, closed connections and truncated responses among `total`
     retried: int = 0  # failed attempts that a retry has hidden from the client
     abandoned: int = 0  # requests that the client cancelled before the response began
+    client_errors: int = 0  # the 4xx among `total`, which are no failures; counted only for a server
 
     def __add__(self, other: "Responses") -> "Responses":
         return Responses(
@@ -209,6 +211,7 @@ class Responses(Struct, frozen=True, gc=False):
             self.errors + other.errors,
             self.retried + other.retried,
             self.abandoned + other.abandoned,
+            self.client_errors + other.client_errors,
         )
 
     def __sub__(self, other: "Responses") -> "Responses":
@@ -217,6 +220,7 @@ class Responses(Struct, frozen=True, gc=False):
             self.errors - other.errors,
             self.retried - other.retried,
             self.abandoned - other.abandoned,
+            self.client_errors - other.client_errors,
         )
 
     @property

@@ -113,8 +113,8 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
 
 
 OUTCOMES = {
-    # request: (what the server counts, what the backend counts). `Responses` names the four numbers.
-    "GET /404": ((1, 0), (1, 0)),
+    # request: (what the server counts, what the backend counts). `Responses` names the numbers.
+    "GET /404": ((1, 0, 0, 0, 1), (1, 0)),
     "GET /500": ((1, 1), (1, 1)),
     "GET /close": ((0, 0, 1), (1, 0)),
     "POST /close": ((1, 1), (1, 1)),

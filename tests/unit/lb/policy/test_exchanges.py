@@ -147,7 +147,7 @@ def test_open_websockets_and_earlier_404s_excuse_no_failure(version, name):
         replay.poll(*first * 5)
         replay.poll(*second * 5)
         replay.poll(*find(version, name).steps)
-        assert (replay.rates.total(A), replay.rates.waiting(A)) == (Responses(11, 1), 0)
+        assert (replay.rates.total(A), replay.rates.waiting(A)) == (Responses(11, 1, client_errors=5), 0)
 
 
 @versions
@@ -199,7 +199,7 @@ def test_server_that_satisfies_all_clients_has_no_failure(polls, past):
     for steps in polls:
         replay.poll(*steps)
     for counted in map(replay.rates.total, (A, "web")):
-        assert counted == Responses(counted.total)
+        assert counted == Responses(counted.total, client_errors=counted.client_errors)
 
 
 @given(mixed_polls(has_failed), pasts)
