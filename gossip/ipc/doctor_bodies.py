@@ -1,12 +1,12 @@
-"""The bodies of the ``doctor`` command, which reports problems that an agent has diagnosed.
+"""The bodies of the ``doctor`` and ``notes`` commands, which report problems that an agent has diagnosed.
 
-Serf does not have this command.
+Serf does not have these commands.
 """
 
 from typing import Annotated
 
 from gossip.ipc.overview_bodies import HoldOverview
-from gossip.ipc.schema import TEXT, U64, Body, IpcField, listed
+from gossip.ipc.schema import TEXT, TEXTS, U64, Body, IpcField, listed
 
 
 class DoctorFinding(Body):
@@ -21,6 +21,12 @@ class DoctorFinding(Body):
     direction: Annotated[str, IpcField("Direction", TEXT)]
     seen: Annotated[str, IpcField("Seen", TEXT)]
     remedy: Annotated[str, IpcField("Remedy", TEXT)]
+
+
+class Notes(Body):
+    """The response to ``notes``: likely causes of an incident, each with its remedy."""
+
+    texts: Annotated[tuple[str, ...], IpcField("Notes", TEXTS)] = ()
 
 
 class Diagnosis(Body):
