@@ -10,7 +10,7 @@ from typing import Annotated, Self
 from gossip.errors import RemoteProtocolError
 from gossip.ipc.case_bodies import Explain, Explanation
 from gossip.ipc.coordinate_bodies import FoundCoordinate, GetCoordinate
-from gossip.ipc.doctor_bodies import Diagnosis
+from gossip.ipc.doctor_bodies import Diagnosis, Notes
 from gossip.ipc.fields import Fields, text, text_map
 from gossip.ipc.overview_bodies import Overview
 from gossip.ipc.query_bodies import (
@@ -196,5 +196,6 @@ ResponseBody = (
     | Diagnosis
     | Overview
     | ReloadResult
+    | Notes
 )
 Record = LogLine | StreamEvent | QueryRecord
