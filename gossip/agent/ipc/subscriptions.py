@@ -122,6 +122,7 @@ class EventFeed:
             self._agent.driver.observers.append(self._events.observe)
             self._agent.queries.respondents.append(self._on_query)
             self._nursery.start_soon(keep_running, CoalescedEvents.run, self._events, self._agent.bugs)
+        self._events.note_new_subscriber()
 
     def remove(self, stream: EventStream) -> None:
         """Stop sending events to `stream`."""

@@ -17,6 +17,7 @@ from gossip.agent.coalesce import (
 from gossip.ipc.bodies import Member
 from gossip.serf.effects import MemberJoined, UserEventReceived
 from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.tags import encode_tags
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 
@@ -26,7 +27,7 @@ def member(name):
 
 
 def known(name, status):
-    return SerfMember(Alive(1, name, b"\x7f\0\0\1", 7946, b"", b""), status, 0, 0.0)
+    return SerfMember(Alive(1, name, b"\x7f\0\0\1", 7946, encode_tags({}), b""), status, 0, 0.0)
 
 
 def event(name, ltime, payload=b""):

@@ -295,6 +295,8 @@ def test_the_script_of_the_howto_keeps_one_file_per_backend(tmp_path):
 
     joins = "web-1\t10.0.0.1\tbackend\trole=backend\nlb\t10.0.0.9\tlb\trole=lb\n"
     assert run("member-join", joins) == {"web-1": "10.0.0.1"}
+    assert run("member-update", "web-1\t10.0.0.1\tspare\trole=spare\n") == {}
+    assert run("member-update", "web-1\t10.0.0.2\tbackend\trole=backend\n") == {"web-1": "10.0.0.2"}
     assert run("member-failed", "web-1\t10.0.0.1\tbackend\trole=backend\n") == {}
 
 

@@ -11,6 +11,7 @@ import msgpack
 import pytest
 import trio
 
+from gossip.agent.coalesce import QUIET
 from gossip.agent.ipc import commands as ipc_commands
 from gossip.agent.ipc import connection as ipc_connection
 from gossip.agent.ipc import output as ipc_output
@@ -18,6 +19,7 @@ from gossip.agent.ipc import server as ipc_server
 from gossip.agent.ipc.connection import AUTH_TIMEOUT, MAX_SUBSCRIPTIONS
 from gossip.agent.ipc.server import MAX_CONNECTIONS
 from gossip.agent.ipc.subscriptions import QUEUED_RECORDS
+from gossip.serf.effects import MemberFailed, MemberJoined
 from gossip.serving import listener as rpc_listener
 from tests.integration.agent.harness import declare_failed, eventually, ipc, join, running, statuses, where
 from tests.support.waiting import TIMEOUT
@@ -439,6 +441,18 @@ async def test_stream_delivers_serf_events():
         assert await client.receive() == {"Error": "", "Seq": 7}
         event = await client.receive()
         assert event == {"Event": "user", "Name": "deploy", "Payload": b"\xff", "Coalesce": True, "LTime": 1}
+
+
+async def test_stream_that_opens_during_a_short_absence_gets_the_return():
+    async with running("a", "127.1.21.228") as a, ipc(a) as early, ipc(a) as late:
+        (me,) = a.driver.node.members()
+        assert await early.ask("stream", 7, {"Type": "*"}) == ""
+        observe = a.driver.observers[-1]
+        observe([MemberFailed(me)], trio.current_time() + 3600)  # the batch stays open until the return
+        assert await late.ask("stream", 7, {"Type": "*"}) == ""
+        observe([MemberJoined(me)], trio.current_time() - QUIET)
+        await late.receive()
+        assert (await late.receive())["Event"] == "member-join"
 
 
 async def test_stream_delivers_only_matching_events():
