@@ -198,6 +198,14 @@ class Pushed(NamedTuple):
     record: Record
 
 
+class UnreadableBodyError(RemoteProtocolError):
+    """The body of `request` exceeds a limit or is not msgpack. No later request can be read."""
+
+    def __init__(self, request: IpcRequest, reason: RemoteProtocolError) -> None:
+        super().__init__(f"cannot accept the {request.command} request: {reason}")
+        self.request = request
+
+
 class RequestReader:
     """The agent's side of a connection: parses received bytes into requests."""
 
@@ -220,6 +228,7 @@ class RequestReader:
         """Return the next request with its body, or None if more data is needed.
 
         Raises:
+            UnreadableBodyError: respond with this error, and then close the connection.
             RemoteProtocolError: the bytes are not a valid request. Close the connection without a response.
         """
         if self._header is None:
@@ -233,10 +242,13 @@ class RequestReader:
         kind = REQUEST_BODIES.get(command)
         body = None
         if kind is not None:
-            fields = _next_fields(self._messages)
-            if fields is None:
+            try:
+                message = self._messages.next_object()
+            except RemoteProtocolError as error:
+                raise UnreadableBodyError(IpcRequest(command, seq, None), error) from None
+            if message is None:
                 return None
-            body = kind.from_fields(fields)
+            body = kind.from_fields(as_fields(message[0]))
         self._header = None
         return IpcRequest(command, seq, body)
 

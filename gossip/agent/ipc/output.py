@@ -44,3 +44,8 @@ class Output:
             data, self._unsent = self._unsent + message, b""
             with trio.fail_after(WRITE_TIMEOUT):  # excludes the time spent waiting for the lock
                 await self._stream.send_all(data)
+
+    async def end(self) -> None:
+        """Close the sending side after all earlier writes. `write` then raises `trio.ClosedResourceError`."""
+        async with self._lock:
+            await self._stream.send_eof()

@@ -7,8 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import gossip
+from gossip.ipc.client import Client
+from gossip.ipc.query_bodies import SendQuery
 from tests.integration.library.harness import TIMEOUT, names
 from tests.support.agents import OURS, SERF
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize(
@@ -62,3 +65,29 @@ def test_hung_agent_does_not_hang_the_caller():
 def test_bad_argument_is_rejected_when_the_client_is_created(bad):
     with pytest.raises(gossip.ConfigError):
         gossip.AgentClient(**bad)
+
+
+def test_oversized_request_gets_an_error_that_names_the_limit(cluster):
+    agent = cluster.start(OURS, "web-1")
+    client = gossip.AgentClient(agent.rpc, timeout=TIMEOUT)
+    for size in (2**16, 20_000_000):  # the larger request does not fit into the sockets' buffers
+        for send in (client.send_event, client.query):
+            with pytest.raises(gossip.CommandRefusedError, match="longer than 65536 bytes"):
+                send("prices", bytes(size))
+    with pytest.raises(gossip.CommandRefusedError, match="4096"):
+        client.update_tags(remove=map(str, range(5000)))
+    assert "longer than 65536 bytes" in agent.run("event", "prices", "x" * 100_000).stderr
+
+
+def test_handlers_response_arrives_whole_or_is_rejected_in_the_log(cluster):
+    handler = "-event-handler=query=seq $SERF_QUERY_NAME"
+    responder = cluster.start(OURS, "web-1", "--query-response-size-limit=60000", handler)
+    sender = cluster.start(OURS, "web-2")
+    assert sender.run("join", responder.host).returncode == 0
+    eventually(lambda: "web-2" in responder.members(), TIMEOUT, "the join")
+    client = gossip.AgentClient(sender.rpc, timeout=TIMEOUT)
+    printed = b"".join(b"%d\n" % number for number in range(1, 11_801))  # 59,694 bytes
+    assert client.query("11800", nodes=["web-1"], timeout=TIMEOUT) == {"web-1": printed}
+    with Client(sender.rpc) as connection:
+        connection.query(SendQuery("50000", timeout_ns=3600 * 10**9))
+        eventually(lambda: "exceeds limit of 60000" in responder.log.read_text(), TIMEOUT, "the rejection")
