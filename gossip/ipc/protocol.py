@@ -16,6 +16,7 @@ then pass in more bytes. See docs/protocol 0.3 and 6.1-6.4.
 
 from collections.abc import Mapping
 from enum import StrEnum
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgpack
@@ -269,7 +270,12 @@ def encode_response(request: IpcRequest, *, error: str = "", body: ResponseBody 
 
 def encode_record(seq: int, record: Record) -> bytes:
     """Encode `record` for the subscription `seq`. Do not interleave the result with other writes."""
-    return _encode({"Error": "", "Seq": seq}) + _encode(record.to_fields())
+    return _record_header(seq) + _encode(record.to_fields())
+
+
+@lru_cache(maxsize=MAX_PENDING)
+def _record_header(seq: int) -> bytes:
+    return _encode({"Error": "", "Seq": seq})
 
 
 class ClientConversation:
@@ -357,7 +363,6 @@ def _next_fields(messages: ObjectReader) -> Fields | None:
 
 
 def _encode(fields: Fields) -> bytes:
-    encoded: bytes = msgpack.packb(
-        fields, use_bin_type=True, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES
-    )
+    packer = msgpack.Packer(use_bin_type=True, unicode_errors="surrogateescape", buf_size=PACK_BUFFER_BYTES)
+    encoded: bytes = packer.pack(fields)
     return encoded
