@@ -78,7 +78,7 @@ REFERENCE_SITE := tests/e2e/containers/test_reference_site.py
 
 # These tests count the requests that a site loses while it changes, so nothing else runs beside them.
 # The reference site runs alone, because keepalived moves the address away from a host that is starved of CPU.
-run-site-tests: $(VENV)/ready system-peers .haproxy/3.0/haproxy
+run-site-tests: $(VENV)/ready system-peers .haproxy/3.0/haproxy .haproxy/3.4/haproxy
 	$(PYTEST) --level system $(REFERENCE_SITE)
 	$(PYTEST) $(BY_FILE) -n 3 --durations 10 --level system tests/e2e --ignore $(REFERENCE_SITE)
 

@@ -2,12 +2,15 @@
 
 Usage: ``python application.py HOST PORT...``. Each port is one server, which names itself in ``X-Server``.
 ``/ws`` is a WebSocket that responds to pings, ``/events`` is an event stream, and ``/healthz`` responds at
-once. Any other request occupies one of the server's workers.
+once. ``/echo`` returns the request's head, and starts a session. Any other request occupies one of the
+server's workers. If the variable ``CERTIFICATE`` names a file, the servers speak TLS.
 """
 
 import asyncio
+import os
 import re
 import resource
+import ssl
 import sys
 from base64 import b64encode
 from contextlib import suppress
@@ -49,6 +52,10 @@ async def respond(name, workers, reader, writer):
                 await writer.drain()
         case b"/healthz":
             send_head("200 OK", "Content-Length: 0")
+        case b"/echo":
+            cookie = [] if b"session=" in head else ["Set-Cookie: session=1"]
+            send_head("200 OK", "Content-Type: text/html", f"Content-Length: {len(head)}", *cookie)
+            writer.write(head)
         case _:
             async with workers:
                 await asyncio.sleep(REQUEST_SECONDS)
@@ -63,9 +70,13 @@ async def serve_connection(name, workers, reader, writer):
 
 
 async def main(host, *ports):
+    tls = None
+    if certificate := os.environ.get("CERTIFICATE"):
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(certificate)
     for port in reversed(ports):  # once the first port is open, all ports are open
         handler = partial(serve_connection, f"{host}:{port}", asyncio.Semaphore(WORKERS))
-        await asyncio.start_server(handler, host, int(port), backlog=4096)
+        await asyncio.start_server(handler, host, int(port), backlog=4096, ssl=tls)
     await asyncio.Event().wait()
 
 

@@ -6,7 +6,6 @@ port but never responds, like an application that is still loading.
 """
 
 import os
-import re
 import signal
 import socket
 import time
@@ -16,13 +15,14 @@ from typing import NamedTuple
 
 from tests.e2e.busy import application
 from tests.e2e.busy.browsers import Browsers
+from tests.e2e.busy.changes import reloading, renew_certificate, write_certificate
 from tests.e2e.busy.grid import Change, Event
 from tests.e2e.busy.streams import Streams
 from tests.e2e.departures.grid import Cookie, haproxy_folder
 from tests.e2e.departures.trial import LEAVE_TIMEOUT
 from tests.support.agents import OURS
-from tests.support.certificates import client_context, issue
-from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, Traffic
+from tests.support.certificates import client_context
+from tests.support.load import HTTP_PORT, HTTPS_PORT, Traffic
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import eventually
 
@@ -120,7 +120,7 @@ class Trial:
         if cell.cookie is not Cookie.NONE:
             settings += f'{cell.cookie} = "server"\n'
         if self._tls:
-            self._write_certificate(days=60)
+            write_certificate(self.balancer, days=60)
             settings += HTTPS
         self.balancer.start(settings, None)
 
@@ -160,10 +160,9 @@ class Trial:
             case Change.SETTING:
                 self._add_setting("[lb.backend.web]", 'timeout_server = "70s"')
             case Change.RENEWAL:
-                renewed = self._write_certificate(days=90)
-                self._wait(lambda: self._served_certificate() == renewed.der)
+                renew_certificate(self.balancer, self._tls)
             case Change.ROLLBACK:
-                with self._reloading():
+                with reloading(self.balancer):
                     self._command("rollback")
             case Change.RESTART:
                 self._restart()
@@ -174,7 +173,7 @@ class Trial:
             self.balancer.restart_daemon()
             return
         self.balancer.program = BALANCER
-        with self._reloading():
+        with reloading(self.balancer):
             self.balancer.restart_daemon()
 
     def _add_route(self):
@@ -183,20 +182,8 @@ class Trial:
     def _add_setting(self, table, line):
         settings = self.balancer.settings
         settings.write_text(settings.read_text().replace(table, f"{table}\n{line}"))
-        with self._reloading():
+        with reloading(self.balancer):
             self.balancer.daemon.send_signal(signal.SIGHUP)
-
-    def _write_certificate(self, days):
-        issued, folder = issue(HOST_NAME, days=(-1, days)), self.balancer.folder
-        (folder / "certificates").mkdir(exist_ok=True)
-        (folder / "new.pem").write_bytes(issued.combined)
-        (folder / "new.pem").replace(folder / "certificates/shop.pem")
-        return issued
-
-    def _served_certificate(self):
-        plain = socket.create_connection((self.balancer.address, HTTPS_PORT), TIMEOUT)
-        with self._tls.wrap_socket(plain, server_hostname=HOST_NAME) as connection:
-            return connection.getpeercert(binary_form=True)
 
     def _event(self):
         match self.cell.event:
@@ -250,15 +237,6 @@ class Trial:
         periods = (served[first : first + period] for first in range(0, len(served), period // 4))
         most = max(max(Counter(servers).values()) for servers in periods)
         return round(most / (period / len(self._healthy)), 2)
-
-    @contextmanager
-    def _reloading(self):
-        before = self._worker()
-        yield
-        self._wait(lambda: self._worker() not in ([], before))
-
-    def _worker(self):
-        return re.findall(r"\nPid: (\d+)", self.balancer.ask_haproxy("show info"))
 
     def _count_workers(self):
         return self.balancer.ask_haproxy("show proc", "m").split().count("worker")
