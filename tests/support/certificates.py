@@ -107,6 +107,16 @@ def certify(name: str, public_key) -> bytes:
     return _sign("test certificate", public_key, INTERMEDIATE_CA, (-1, 90), extensions).public_bytes(_PEM)
 
 
+def revocation_list(issuer: Authority, *revoked: Issued) -> bytes:
+    """Return the list in which `issuer` revokes certificates, in PEM."""
+    yesterday, tomorrow = (datetime.fromtimestamp(time.time() + day * DAY, UTC) for day in (-1, 1))
+    builder = x509.CertificateRevocationListBuilder(issuer.certificate.subject, yesterday, tomorrow)
+    for each in revoked:
+        serial = x509.load_pem_x509_certificate(each.leaf).serial_number
+        builder = builder.add_revoked_certificate(x509.RevokedCertificateBuilder(serial, yesterday).build())
+    return builder.sign(issuer.key, hashes.SHA256()).public_bytes(_PEM)
+
+
 def _general_name(name: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ip_address(name))

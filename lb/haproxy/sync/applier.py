@@ -484,6 +484,8 @@ class ConfigApplier:
             return self.rejected.reason
         if observed.external_change is not None:
             return str(observed.external_change)
+        if observed.has_certificate_writer:
+            return "another process is still writing a certificate file"
         if observed.new_certificates is not None:
             return _NEW_CERTIFICATES
         if observed.file != desired.content or observed.mismatch is None:

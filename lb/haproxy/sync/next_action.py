@@ -60,6 +60,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     update: ServerUpdate | None = None  # what Runtime API commands can achieve; None if nothing
     renewal: Renewal | None = None  # set if the worker needs nothing else
     new_certificates: str | None = None  # the digest of certificate files that the worker has not loaded
+    has_certificate_writer: bool = False  # a reload would read a half-written certificate file
     old_workers: int = 0
     lacks_servers: bool = False  # some desired servers get no requests until a reload
 
@@ -195,6 +196,8 @@ def _write_delay(
 def _reload_delay(observed: Observation, state: ApplierState, settings: ApplierSettings) -> Wait | None:
     if observed.mismatch is not None and observed.mismatch.kind is MismatchKind.SLOW_RESPONSE:
         return Wait(Blocker.SLOW_WORKER, TIMEOUT_RETRY_DELAY)
+    if observed.has_certificate_writer:
+        return Wait(Blocker.CERTIFICATE_WRITER, TIMEOUT_RETRY_DELAY)
     remaining = state.reloaded_at + settings.min_reload_interval - observed.now
     if observed.old_workers >= settings.max_old_workers:
         waited = 0.0 if state.crowded_since is None else observed.now - state.crowded_since

@@ -24,6 +24,7 @@ class Blocker(Enum):
     REJECTED = auto()
     RECENT_RELOAD = auto()
     OLD_WORKERS = auto()
+    CERTIFICATE_WRITER = auto()  # another process is still writing a certificate file
     SLOW_WORKER = auto()
     UNREACHABLE = auto()  # the file is right, and HAProxy reads it when it is back
 

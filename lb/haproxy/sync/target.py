@@ -82,7 +82,8 @@ class SyncTarget:
             if mismatch is None and is_written:
                 new_certificates = await self.certificates.unloaded_digest(table.worker)
         needs_reload = mismatch is not None or new_certificates is not None
-        old_workers = await self._count_old_workers() if needs_reload and is_written else 0
+        is_reload_next = needs_reload and is_written
+        old_workers = await self._count_old_workers() if is_reload_next else 0
         is_crowded = old_workers >= settings.max_old_workers
         return Observation(
             file=file,
@@ -91,6 +92,7 @@ class SyncTarget:
             update=update,
             renewal=renewal,
             new_certificates=new_certificates,
+            has_certificate_writer=is_reload_next and await self.certificates.are_being_written(),
             old_workers=old_workers,
             lacks_servers=is_crowded and await self.haproxy.lacks_servers(desired),
             now=trio.current_time(),

@@ -15,7 +15,7 @@ from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.sync import certificate_files
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.run_harness import balancing
-from tests.support.certificates import INTERMEDIATE_CA, authority, client_context, issue
+from tests.support.certificates import INTERMEDIATE_CA, authority, client_context, issue, revocation_list
 from tests.support.real_haproxy import HOST, free_port, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
 
@@ -75,6 +75,25 @@ class Shop:
         for port in self.ports:
             await eventually_async(lambda port=port: trio.to_thread.run_sync(is_served, port))
         await self.scene.balancer._applier.wait_until_idle()
+
+    async def accepts(self, issued):
+        """Return whether a client with the certificate `issued` gets a response."""
+        context, path = client_context(), self.site.directory / "client.pem"
+        path.write_bytes(issued.combined)
+        context.load_cert_chain(path)
+        stream = trio.SSLStream(
+            await trio.open_tcp_stream(HOST, self.ports[0]), context, server_hostname=SHOP
+        )
+        try:
+            await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
+            return bool(await stream.receive_some())
+        except trio.BrokenResourceError:
+            return False
+        finally:
+            await trio.aclose_forcefully(stream)
+
+    async def reports(self, problem):
+        await eventually_async(lambda: problem in self.scene.balancer._applier.status.problem)
 
     async def has_read(self, count):
         await eventually_async(lambda: self._caplog.messages.count("certificate renewed") >= count)
@@ -238,3 +257,44 @@ async def test_five_hundred_certificates_are_renewed_at_once(shop):
         for name, issued in new.items():
             await shop.serves(issued, f"{name}.example.com")
         assert not await shop.was_reloaded()
+
+
+async def test_changed_authorities_take_effect_once_their_file_is_complete(shop):
+    old, new = authority("old"), authority("new")
+    old_client, new_client = issue("ann", issuer=old), issue("bob", issuer=new)
+    path = shop.site.directory / "ca.pem"
+    path.write_bytes(old.pem)
+    async with shop.running(f" verify required ca-file {path}"):
+        path.write_bytes(new.pem + old.pem[:100])
+        await shop.reports("is incomplete")
+        with path.open("wb", buffering=0) as file:
+            file.write(new.pem)  # which is a valid file
+            await shop.reports("still writing")
+            assert await shop.accepts(old_client)
+            assert not await shop.accepts(new_client)
+            file.write(old.pem)
+        await eventually_async(lambda: shop.accepts(new_client))
+        assert await shop.accepts(old_client)
+
+
+async def test_revocation_list_causes_a_reload_only_if_its_content_changes(shop):
+    root = authority("clients")
+    ann, bob = issue("ann", issuer=root), issue("bob", issuer=root)
+    authorities, revoked = shop.site.directory / "ca.pem", shop.site.directory / "crl.pem"
+    authorities.write_bytes(root.pem)
+    revoked.write_bytes(revocation_list(root))
+
+    async def rejects_bob():
+        return not await shop.accepts(bob)
+
+    async with shop.running(f" verify required ca-file {authorities} crl-file {revoked}"):
+        await eventually_async((shop.site.directory / certificate_files.DIGEST_NAME).exists)
+        for path in authorities, revoked:
+            path.write_bytes(path.read_bytes())
+        shop.install(a=(renewed := issue(SHOP)))
+        await shop.serves(renewed)
+        assert not await shop.was_reloaded()
+        assert await shop.accepts(bob)
+        revoked.write_bytes(revocation_list(root, bob))
+        await eventually_async(rejects_bob)
+        assert await shop.accepts(ann)

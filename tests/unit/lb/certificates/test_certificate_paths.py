@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from lb.haproxy.config.certificate_references import companions, find_references, list_entries
 from lb.haproxy.config.includes import IncludedFile
-from lb.haproxy.sync.certificate_files import companions, find_references, list_entries
 
 
 @pytest.mark.parametrize(
@@ -22,6 +22,9 @@ from lb.haproxy.sync.certificate_files import companions, find_references, list_
         ("global\n crt-base", "bind :443 ssl crt a.pem crt a.pem", ["/cwd/a.pem"]),
         ("global\n default-path config\n default-path current", "bind :443 ssl crt a.pem", ["/cwd/a.pem"]),
         ("global\n default-path origin o", "bind :443 ssl crt a.pem", ["/cwd/o/a.pem"]),
+        ("global\n ca-base /ca", "bind :1 ca-file a ca-verify-file b crl-file /c", ["/ca/a", "/ca/b", "/c"]),
+        ("global\n crt-base /base", "default-server ssl ca-file a.pem", ["/cwd/a.pem"]),
+        ("", "server a b:1 ssl ca-file @system-ca", []),
         ("", "http-request set-header crt /a.pem", []),
     ],
 )
@@ -33,9 +36,11 @@ def test_paths_are_resolved_as_in_haproxy(above, line, expected):
 
 def test_crt_list_names_files_relative_to_the_crt_base():
     file = IncludedFile(Path("/a.cfg"), b"global\n crt-base /base\nlisten web\n bind :1 crt a crt-list b")
-    assert [each.list_base for each in find_references([file], Path("/cwd"), None)] == [None, Path("/base")]
-    content = b"# comment\n\na.pem [alpn h2] a.example\n/b.pem\n@store/c\n"
-    assert list_entries(content, Path("/base")) == [Path("/base/a.pem"), Path("/b.pem")]
+    certificate, crt_list = find_references([file], Path("/cwd"), None)
+    assert certificate.list_bases is None
+    content = b"# comment\n\na.pem [alpn h2] a.example\n/b.pem [ca-file ca]\n@store/c [crl-file /crl]\n"
+    paths = [str(each.path) for each in list_entries(content, crt_list.list_bases)]
+    assert paths == ["/base/a.pem", "/b.pem", "/cwd/ca", "/crl"]
 
 
 def test_keys_and_bundles_belong_to_a_certificate():

@@ -213,3 +213,10 @@ def test_rejected_certificates_are_not_loaded_and_are_checked_again_later():
     assert decide_renewal(CertificateCheck("new", "wrong key", NOW)) == Confirm()
     long_ago = NOW - SETTINGS.retry_delay
     assert decide_renewal(CertificateCheck("new", "wrong key", long_ago)) == CheckCertificates("new")
+
+
+def test_no_reload_reads_a_certificate_file_that_is_being_written():
+    outdated = Mismatch(MismatchKind.DIGEST, "another digest")
+    assert (
+        decide(file=NEW, mismatch=outdated, has_certificate_writer=True).blocker is Blocker.CERTIFICATE_WRITER
+    )

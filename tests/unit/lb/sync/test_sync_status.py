@@ -21,4 +21,12 @@ def test_invalid_input_is_a_fault_at_once_a_scheduled_reload_never_and_the_rest_
 
 def test_commands_keep_waiting_for_blockers_that_pass():
     passing = {blocker.name for blocker in Blocker if not SyncStatus(blocker).needs_operator}
-    assert passing == {"FROZEN", "USER_EDIT", "REJECTED", "RECENT_RELOAD", "OLD_WORKERS", "SLOW_WORKER"}
+    assert passing == {
+        "FROZEN",
+        "USER_EDIT",
+        "REJECTED",
+        "RECENT_RELOAD",
+        "OLD_WORKERS",
+        "CERTIFICATE_WRITER",
+        "SLOW_WORKER",
+    }
