@@ -361,7 +361,8 @@ class ConfigFile:
             # An exchange keeps the old file, which may have been edited since the check. NFS cannot do it.
             if may_replace is not None and self.files.exchange(candidate.name, self.target.name):
                 try:
-                    self._require_unedited(candidate, may_replace)
+                    if path_exists(candidate):  # on Docker Desktop's bind mounts, an exchange only renames
+                        self._require_unedited(candidate, may_replace)
                 except SwapError:
                     self.files.rename(candidate.name, self.target.name)
                     raise

@@ -21,6 +21,7 @@ from lb.haproxy.files.config_file import (
     RejectedError,
 )
 from lb.haproxy.process.validate import Validator
+from lb.state_files import directory as directories
 from lb.state_files.directory import SwapError
 from tests.integration.lb.sync.config_file_harness import failing
 from tests.support.paths import ROOT
@@ -60,6 +61,18 @@ def test_swap_replaces_the_content(target: Path) -> None:
     assert target.read_bytes() == NEW
     assert candidates(target) == []
     file.close()
+
+
+def test_swap_works_on_a_file_system_whose_exchange_only_renames(target: Path, monkeypatch) -> None:
+    renameat2 = directories._renameat2
+    monkeypatch.setattr(
+        directories,
+        "_renameat2",
+        lambda *args: renameat2(*args[:-1], args[-1] & ~directories.RENAME_EXCHANGE),
+    )
+    with closing(opened(target)) as file:
+        assert file.swap(NEW, may_replace=[OLD])
+    assert target.read_bytes() == NEW
 
 
 def test_equal_content_is_not_written(target: Path) -> None:
