@@ -6,8 +6,10 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.proxy import Proxy
-from lb.haproxy.render.lint import waiting_notes
+from lb.haproxy.config.user_config import UserConfig
+from lb.haproxy.render.lint import stick_table_note, waiting_notes
 from lb.haproxy.render.routes import ALL, parse_route_table, unrouted_paths, unrouted_redirect_hosts
 from lb.haproxy.render.template_check import sample
 from lb.site.model import Site
@@ -22,7 +24,11 @@ def advise(site: Site) -> Iterator[Finding]:
     yield from _check_protected_paths(site)
     yield from _check_redirect_hosts(site)
     yield from _check_cookie_names(site)
-    yield from _check_protocols(parse_config(site.renderer.render(plan)), site.settings.backends)
+    rendered = parse_config(site.renderer.render(plan))
+    yield from _check_protocols(rendered, site.settings.backends)
+    yield from _check_server_names(rendered)
+    if note := stick_table_note(UserConfig(rendered.content, site.files)):
+        yield Finding(note, is_warning=True)
     yield from (Finding(note, is_warning=True) for note in waiting_notes(site.renderer, plan))
 
 
@@ -105,3 +111,17 @@ def _may_be_grpc(proxy: Proxy) -> bool:
     options = proxy.default_options
     has_own_check = proxy.find("http-check", "expect") is not None or "port" in options
     return "h2" in options and not has_own_check
+
+
+def _check_server_names(rendered: ParsedConfig) -> Iterator[Finding]:
+    """Warn about each backend whose ``verifyhost`` newer versions of HAProxy ignore (HAProxy issue 3452)."""
+    hosts: dict[str, str] = {}
+    for name, server in rendered.servers.items():
+        options = server_options((*rendered.proxies[name.backend].default_options, *server.options))
+        verifies_host = "verifyhost" in options and options.get("verify") != "none"
+        if verifies_host and options.keys().isdisjoint(("sni", "no-sni-auto")):
+            hosts[name.backend] = options["verifyhost"]
+    for backend, host in hosts.items():
+        what = f"backend {backend}: from 3.3, HAProxy ignores verifyhost without sni, so requests can fail"
+        advice = f"add 'sni str({host}) check-sni {host}' after verifyhost"
+        yield Finding(what, notes=(advice,), is_warning=True)

@@ -80,6 +80,23 @@ def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:
             yield f"wait_for_server in backend {name}: {limitation}"
 
 
+def stick_table_note(file: UserConfig) -> str:
+    """Return a note if an old worker would serve requests after it has emptied a stick table, or ""."""
+    lingering = [str(proxy.section) for proxy in file.clients() if proxy.has_option(*_IDLE_CLOSE[1:])]
+    if not lingering or not _hands_over_stick_table(file):
+        return ""
+    return (
+        f"{', '.join(lingering)}: after a reload, a kept-alive request can ignore the stick table: "
+        f"set 'no {' '.join(_IDLE_CLOSE)}'"
+    )
+
+
+def _hands_over_stick_table(file: UserConfig) -> bool:
+    """Return whether a stick table chooses servers, and may survive a reload through a local peer."""
+    has_peers = any(section.keyword == "peers" for section in file.all_sections)
+    return has_peers and any(line.words[0] == "stick" for each in file.all_sections for line in each.lines)
+
+
 def ring_notes(contents: Iterable[bytes]) -> tuple[str, ...]:
     """Return a note for each ring backing file, which HAProxy renames when it validates a configuration."""
     return tuple(
@@ -126,7 +143,7 @@ def _reload_notes(file: UserConfig) -> Iterator[str]:
             "remove this setting to preserve server states"
         )
     exposed = [str(proxy.section) for proxy in file.clients() if not proxy.has_option(*_IDLE_CLOSE[1:])]
-    if exposed:
+    if exposed and not _hands_over_stick_table(file):
         yield (
             f"{', '.join(exposed)}: a client that reuses an idle connection after a reload loses a request: "
             f"add '{' '.join(_IDLE_CLOSE)}'"

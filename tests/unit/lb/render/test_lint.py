@@ -2,7 +2,15 @@
 
 import pytest
 
-from lb.haproxy.render.lint import FILE_ADVICE, SETTINGS_ADVICE, advise, health_check_note, rendered_backends
+from lb.haproxy.config.user_config import UserConfig
+from lb.haproxy.render.lint import (
+    FILE_ADVICE,
+    SETTINGS_ADVICE,
+    advise,
+    health_check_note,
+    rendered_backends,
+    stick_table_note,
+)
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
@@ -89,3 +97,17 @@ def test_backend_that_the_template_lacks_gets_no_note() -> None:
     config = RenderConfig(frontends=(Frontend("http", (":80",), "nodes"),))
     template = "global\n    setenv LB_DIGEST {{ digest }}\nbackend other\n    mode http\n"
     assert template_note(Renderer(config, template)) == ""
+
+
+def test_idle_connections_must_not_outlive_a_stick_table_that_survives_reloads() -> None:
+    sticky = ORDINARY.replace("balance roundrobin", "stick on src")
+    with_peers = f"{sticky}\npeers local\n    peer lb 127.0.0.1:10000\n"
+    assert "idle-close-on-response" in advice(sticky)[-1]
+    assert "idle-close-on-response" not in advice(with_peers)[-1]
+
+    def note(text, line):
+        return stick_table_note(UserConfig(text.replace("mode http", f"mode http\n    {line}").encode()))
+
+    assert note(with_peers, "option idle-close-on-response").startswith("frontend www: after a reload")
+    assert not note(with_peers, "no option idle-close-on-response")
+    assert not note(sticky, "option idle-close-on-response")
