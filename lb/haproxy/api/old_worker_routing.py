@@ -12,17 +12,21 @@ reads a map. The map is empty until the two workers disagree about a server. It 
     1/slot/web       web-2
     f3a9/cookie/web  usable       unless its cookie is usable, in which case the rule does not apply
     07c2/cookie/web  newer        only the current worker has this server, and the client keeps its cookie
+    5be1/cookie/web  gone         only the old worker would still follow this cookie
+
+A random slot ignores hashes and stick tables, so the rule applies only to requests that may otherwise go
+wrong. While the old worker's balancing is right, these are the requests with a newer or gone cookie.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
 from enum import StrEnum
 from heapq import merge
 from itertools import count, islice, repeat
 
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.policy.validation import is_safe_name, is_server_name
-from lb.policy.view import ServerName, Servers, ServerView, Traffic
+from lb.policy.view import CheckState, ServerName, Servers, ServerView, Traffic
 
 MAP = "/dev/././null"
 """Before HAProxy 3.0, a map needs a file. The spelling keeps this map apart from an operator's empty map."""
@@ -35,6 +39,7 @@ NO_SERVER = "+"
 """An invalid server name, which makes HAProxy balance as usual."""
 
 _CHOICE = f"%[rand,mod({SLOTS_VARIABLE})"
+_IS_OLD_WORKER = f"{{ var({SLOTS_VARIABLE}) -m found }}"
 _LEGACY_VARIABLE = "proc.lb_use_"
 _REMOVED = ServerView(Traffic.MAINTENANCE)
 
@@ -46,32 +51,40 @@ class Outdated(StrEnum):
     """What an old worker would do differently from the current worker."""
 
     BALANCING = "balancing"
-    COOKIES = "cookies"  # only cookies differ, so a backend without a cookie balances as usual
+    CRASH = "crash"  # it would only try one server that refuses connections, which a retry can correct
+    COOKIES = "cookies"  # only cookies differ
 
 
-def use_server_rule(backend: str, cookie: str = "") -> str:
-    """Return the rule of `backend`. `cookie` is the expression for a request's persistence cookie, if any."""
+def use_server_rule(backend: str, cookie: str = "", *, relies_on_retry: bool = False) -> str:
+    """Return the rule of `backend`. `cookie` is the expression for a request's persistence cookie, if any.
+
+    With `relies_on_retry`, the rule leaves it to HAProxy's retry to avoid a crashed server.
+    """
     rule = f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})]"
+    balances_wrongly = _balances_wrongly(backend, relies_on_retry)
     if not cookie:
-        return f"{rule} if {_is_outdated(backend, f'str {Outdated.BALANCING}')}"
-    return f"{rule} if {_is_outdated(backend)} !{_is_listed(backend, cookie, 'str usable')}"
+        return f"{rule} if {balances_wrongly}"
+    is_usable, is_outdated = (_cookie_is(backend, cookie, each) for each in ("usable", "newer gone"))
+    return f"{rule} if {balances_wrongly} !{is_usable} || {_IS_OLD_WORKER} {is_outdated}"
 
 
-def new_cookie_rule(backend: str, cookie: str, name: str) -> str:
+def new_cookie_rule(backend: str, cookie: str, name: str, *, relies_on_retry: bool = False) -> str:
     """Return the rule that gives a rerouted client the sticky cookie `name` of its new server.
 
     After ``use-server``, HAProxy inserts a cookie only to replace an old date. So this rule adds such a date.
     """
-    condition = f"{_is_outdated(backend)} !{_is_listed(backend, cookie)}"
+    is_valid, is_gone = (_cookie_is(backend, cookie, each) for each in ("usable newer", "gone"))
+    condition = f"{_balances_wrongly(backend, relies_on_retry)} !{is_valid} || {_IS_OLD_WORKER} {is_gone}"
     return f"http-request add-header Cookie {name}=-|AAAAB if {condition}"
 
 
-def _is_outdated(backend: str, match: str = "found") -> str:
-    return f"{{ var({SLOTS_VARIABLE}) -m found }} {{ str({backend}),map({MAP}) -m {match} }}"
+def _balances_wrongly(backend: str, relies_on_retry: bool) -> str:
+    values = Outdated.BALANCING if relies_on_retry else f"{Outdated.BALANCING} {Outdated.CRASH}"
+    return f"{_IS_OLD_WORKER} {{ str({backend}),map({MAP}) -m str {values} }}"
 
 
-def _is_listed(backend: str, cookie: str, match: str = "found") -> str:
-    return f"{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m {match} }}"
+def _cookie_is(backend: str, cookie: str, values: str) -> str:
+    return f"{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m str {values} }}"
 
 
 def is_use_server_rule(words: Sequence[str]) -> bool:
@@ -93,17 +106,48 @@ def map_entries(old: Servers, current: Servers) -> Iterator[str]:
         if now.is_reachable:
             valid_cookies[name.backend].update(now.cookie.split())
     for backend, pairs in _by_backend(old, current).items():
-        kept = {name.server: before.cookie for name, (before, now) in pairs.items() if now.is_reachable}
-        newer = valid_cookies[backend].difference(kept.values())
-        if any(_has_left_rotation(*pair) for pair in pairs.values()):
-            yield f"{backend} {Outdated.BALANCING}"
-        elif newer or len(kept) < len(pairs):
-            yield f"{backend} {Outdated.COOKIES}"
-        else:
+        cookies = _cookie_states(pairs, valid_cookies[backend])
+        outdated = _outdated_balancing(pairs)
+        if outdated is None and set(cookies.values()) == {"usable"}:
             continue
+        yield f"{backend} {outdated or Outdated.COOKIES}"
         yield from (f"{slot}/slot/{backend} {name}" for slot, name in enumerate(_fill_slots(pairs, slots)))
-        yield from (f"{cookie}/cookie/{backend} usable" for cookie in {*kept, *kept.values()} if cookie)
-        yield from (f"{cookie}/cookie/{backend} newer" for cookie in newer)
+        yield from (f"{cookie}/cookie/{backend} {state}" for cookie, state in cookies.items())
+
+
+def routing_facts(server: ServerView) -> Hashable:
+    """Return all that `map_entries` reads from a server of the current worker."""
+    return server.traffic, server.weight, server.address, server.cookie, _has_crashed(server)
+
+
+def _outdated_balancing(pairs: _Pairs) -> Outdated | None:
+    """Return how the old worker's own choice of a server can be wrong, or None if that choice is right."""
+    chosen = [now for before, now in pairs.values() if before.traffic.gets_requests]
+    match [each for each in chosen if not each.traffic.gets_requests]:
+        case []:
+            return None
+        # A backend with affinity redispatches a request only once, so the second choice must work.
+        case [departed] if _has_crashed(departed) and len(chosen) > 1:
+            return Outdated.CRASH
+        case _:
+            return Outdated.BALANCING
+
+
+def _cookie_states(pairs: _Pairs, valid_cookies: Set[str]) -> dict[str, str]:
+    """Return the map's value for each cookie. A server's name is a cookie too, as for `page_cookie`."""
+    usable: dict[str, str] = {}
+    gone: dict[str, str] = {}
+    for name, (before, now) in pairs.items():
+        for cookie in (name.server, *before.cookie.split()):
+            if now.is_reachable:
+                usable[cookie] = "usable"
+            else:
+                gone[cookie] = "gone"
+    return gone | dict.fromkeys(valid_cookies, "newer") | usable  # servers may share a cookie
+
+
+def _has_crashed(server: ServerView) -> bool:
+    return server.is_down and server.check.state is CheckState.REFUSED
 
 
 def legacy_commands(old: Servers, current: Servers, worker: int = 0) -> Iterator[str]:

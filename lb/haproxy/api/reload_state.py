@@ -1,7 +1,7 @@
 """Builds the server state file that carries runtime state from the old worker to the new one. No I/O.
 
 The file should carry only what the new worker cannot read from its configuration: the states and weights that
-were set through the Runtime API, and which servers are DOWN or in slow start.
+were set through the Runtime API, and which servers are DOWN.
 
 The unfiltered output of ``show servers state`` is not suitable, because HAProxy lets it override the new
 configuration. It would restore the old port of a server whose address has changed (HAProxy issues 1412, 2103
@@ -30,7 +30,7 @@ from lb.haproxy.config.proxy import written_weight
 from lb.policy.view import ServerName
 
 EMPTY_STATE = f"{STATE_VERSION}\n".encode()
-_RUNNING = "2"
+_STARTING, _RUNNING = "1", "2"
 _CHECK_SWITCHES = frozenset(("check", "no-check", "agent-check", "no-agent-check"))
 _UNCHECKED = {"srv_op_state": _RUNNING, "srv_check_status": "1", "srv_check_result": "0"}
 """The fields for a server that is running and has not been checked yet.
@@ -62,6 +62,8 @@ def build_state_file(
             continue
         fresh.pop(name, None)
         row = {**fields, "srv_fqdn": "-", "srv_addr": "-" if is_named else fields["srv_addr"]}
+        if row["srv_op_state"] == _STARTING:
+            row["srv_op_state"] = _RUNNING  # HAProxy cannot continue a slow start, and would begin it again
         if not _keeps_health(name, fields, config, before):
             row |= _UNCHECKED
         if before is not None:

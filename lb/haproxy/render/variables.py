@@ -116,7 +116,9 @@ class TemplateVariables(Struct, frozen=True):
             "tolerance": resilience.tolerance,
             "affinity_lines": list(resilience.affinity_lines),
             "rules": rules,
-            "use_server": use_server_rule(backend.name, cookie_sample),
+            "use_server": use_server_rule(
+                backend.name, cookie_sample, relies_on_retry=resilience.relies_on_retry
+            ),
             "has_own_use_server": any("use-server" in line for line in settings.lines),
             "cookie_server_rules": last_rules,
             "servers": tuple(map(_server_variables, backend.servers)),

@@ -20,7 +20,7 @@ from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import Backend, Plan
 from lb.policy.view import ServerName, ServerView, Traffic
 from tests.integration.lb.haproxy.custom_config import Client, configuration
-from tests.support.real_haproxy import HAProxySite, web_servers
+from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
 from tests.unit.lb.view.views import row, servers
 
@@ -82,9 +82,10 @@ class OldWorker:
     def __init__(self, site, clients):
         self._site, self.clients = site, clients
 
-    async def follow(self, command):
+    async def follow(self, command, response=""):
         """Send `command` to the current worker, and reroute the old worker."""
-        assert not (await CommandSocket(self._site.sockets.admin, TIMEOUT).ask(command)).strip()
+        received = await CommandSocket(self._site.sockets.admin, TIMEOUT).ask(command)
+        assert response in received if response else not received.strip()
         await eventually_async(self._site.haproxy.reroute_old_workers)
 
     async def servers(self, requests=30, **headers):
@@ -128,6 +129,14 @@ class TestClients:
                 ):
                     await worker.follow(command)
                     assert await worker.servers() == expected
+
+    async def test_avoid_the_former_address_of_a_server_that_moves_after_the_reload(self, site):
+        async with web_servers(*THREE) as ports:
+            content = configuration(site, ports, dict.fromkeys("ab", ""))
+            async with old_worker(site, content) as worker:
+                await eventually_async(site.haproxy.reroute_old_workers)
+                await worker.follow(f"set server web/a addr {HOST} port {ports['c']}", response="changed")
+                assert await worker.servers() == {"b"}
 
     async def test_are_spread_over_a_thousand_servers_with_long_names(self, site):
         async with web_servers(*THREE) as ports:
@@ -193,6 +202,14 @@ class TestClients:
             async with old_worker(site, content) as worker:
                 await worker.follow("set server web/a state maint")
                 assert len(await worker.servers()) == 1
+
+    async def test_without_a_known_cookie_keep_their_hash_after_a_join(self, site):
+        use_settings(site, sticky_cookie="ID", lines=("balance source", "hash-type consistent"))
+        async with web_servers(*THREE) as ports:
+            old = site.content({name: ports[name] for name in "ab"})
+            async with old_worker(site, old, site.content(ports)) as worker:
+                await worker.follow("set server web/c state ready")
+                assert len(await worker.servers() | await worker.servers(cookie="ID=unknown")) == 1
 
     async def test_ignore_a_backend_with_a_similar_name(self, site):
         async with web_servers(*THREE) as ports:

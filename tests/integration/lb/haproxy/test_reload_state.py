@@ -163,12 +163,15 @@ async def test_server_that_a_command_has_enabled_is_not_in_maintenance(
 
 
 @pytest.mark.parametrize("is_generated", [True, False], ids=["generated", "user-managed"])
+@pytest.mark.parametrize("rise", ["", " rise 2"])
 @pytest.mark.trio
-async def test_slow_start_continues(site: HAProxySite, is_generated: bool) -> None:
+async def test_slow_start_ends_instead_of_beginning_again(
+    site: HAProxySite, is_generated: bool, rise: str
+) -> None:
     async def is_warming_up() -> bool:
         return (await site.haproxy.observer.view()).servers[S].slow_start < 50
 
-    lines = ("default-server slowstart 1h",)
+    lines = (f"default-server slowstart 1h{rise}",)
     if is_generated:
         site.renderer = Renderer(replace(site.render_config, backend={"web": BackendSettings(lines=lines)}))
     else:
@@ -184,7 +187,7 @@ async def test_slow_start_continues(site: HAProxySite, is_generated: bool) -> No
             return await site.haproxy.identity() not in (None, old)
 
         await eventually_async(is_replaced)
-        assert await is_warming_up()
+        assert not await is_warming_up()
 
 
 @pytest.mark.trio

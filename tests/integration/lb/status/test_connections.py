@@ -9,6 +9,8 @@ import trio
 
 from gossip.drain.health_query import HEALTH, ONLY_BACKENDS, decode_health
 from gossip.serf.queries import QueryRequest
+from lb.haproxy.api.command_socket import CommandSocket
+from lb.status.connections import ConnectionMonitor
 from tests.integration.lb.daemon.daemon_harness import request
 from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.sync.runtime_update_harness import names
@@ -65,3 +67,20 @@ async def test_server_that_awaits_its_deletion_does_not_count_as_drained(site, m
         await expect(site, "ok", "1 of 1")
         assert (await request(site))["backends"][0]["drained"] == 0
         assert await names(site) == {"a", "b"}
+
+
+async def test_full_haproxy_that_no_longer_responds_is_not_reported_as_full(site):
+    """The marker of a full HAProxy would keep the floating address on a dead load balancer."""
+    content = (
+        site.content({})
+        .replace(b"\nglobal\n", b"\nglobal\n    maxconn 1\n")
+        .replace(b"request 10s", b"request 5m")
+    )
+    monitor = ConnectionMonitor(CommandSocket(site.sockets.admin, TIMEOUT), site.haproxy.observer)
+    async with site.running(content), trio.open_nursery() as nursery:
+        async with await trio.open_tcp_stream(HOST, site.port):
+            nursery.start_soon(monitor.run)
+            await eventually_async(Path(f"{site.sockets.admin}.full").exists)
+            site.sockets.admin.unlink()
+            await eventually_async(lambda: monitor.usage.share == 0)
+        nursery.cancel_scope.cancel()

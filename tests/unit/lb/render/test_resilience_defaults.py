@@ -8,7 +8,7 @@ from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect, tolerance_options
+from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
 from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
@@ -215,11 +215,22 @@ def test_first_checks_are_hastened_unless_the_operator_has_set_their_spread(line
     assert missing_global_lines(UserConfig(f"global\n    {line}\n".encode())) == added
 
 
-@pytest.mark.parametrize(("own", "rise"), [("", "2"), ("rise 1", None)])
-def test_slow_start_needs_two_checks_unless_the_operator_has_chosen(own: str, rise: str | None) -> None:
-    line = f"default-server slowstart 1m {own}"
-    assert server_options(tolerance_options([line], None).split()).get("rise") == rise
-    assert ("rise 2" in " ".join(protection(line).lines)) == bool(rise)
+@pytest.mark.parametrize(
+    ("lines", "is_rerouted"),
+    [
+        ([], True),
+        (["cookie ID insert"], True),
+        (["balance source"], True),
+        (["balance source", "hash-type consistent"], False),
+        (["stick on src"], False),
+        (["use-server a if { path /admin }"], False),
+        (["stick on src", "retry-on conn-failure"], False),
+        (["stick on src", "retry-on none"], True),
+        (["stick on src", "no option redispatch"], True),
+    ],
+)
+def test_old_worker_reroutes_after_a_crash_unless_a_retry_keeps_more_clients_in_place(lines, is_rerouted):
+    assert ("-m str balancing crash" in " ".join(protection(*lines).lines)) == is_rerouted
 
 
 @pytest.mark.parametrize(
