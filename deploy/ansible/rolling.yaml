@@ -6,6 +6,7 @@
 # unit     The systemd unit to restart. The default is the name of the service.
 # release  The name of the new version, by which a bad release stops itself. Optional.
 # check    A path that must respond with 2xx or 3xx before the host gets traffic. Optional.
+# check_assets  If true, the stylesheets and scripts of that page must load too. Optional.
 - hosts: web
   serial: 1
   gather_facts: false
@@ -15,4 +16,5 @@
         gossip deploy --service {{ service | quote }}
         {% if release is defined %}--release {{ release | quote }}{% endif %}
         {% if check is defined %}--check {{ check | quote }}{% endif %}
+        {% if check_assets | default(false) | bool %}--check-assets{% endif %}
         -- systemctl restart {{ unit | default(service) | quote }}

@@ -5,6 +5,7 @@ command line implements these methods with blocking calls, and the simulator wit
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
 from gossip.drain.targets import Endpoint
@@ -47,6 +48,14 @@ class ClusterView(NamedTuple):
     others: Sequence[MemberView]
     connection: int = 0  # changes whenever the connection to the agent was lost and is new
     join_problem: str = ""  # why the agent has no peer although it has a seed
+
+
+class CheckScope(Enum):
+    """How much of a page a probe requests. Each scope includes the previous scopes."""
+
+    FIRST_RESPONSE = auto()
+    REDIRECTS = auto()
+    ASSETS = auto()
 
 
 class ProbeResult(NamedTuple):
@@ -108,7 +117,9 @@ class DeployHost(Protocol):
         """
         ...
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+    ) -> ProbeResult:
         """Request the path or URL `check` and allow it `wait` seconds. If `check` is "", only connect."""
         ...
 

@@ -3,7 +3,7 @@
 Such an agent knows no load balancer, but HAProxy may still have the host's servers from its previous run.
 """
 
-from gossip.deploy.host import MemberView
+from gossip.deploy.host import CheckScope, MemberView
 from gossip.deploy.steps import Steps
 from gossip.drain.targets import endpoints
 
@@ -26,6 +26,6 @@ async def _may_have_requests(steps: Steps, me: MemberView) -> bool:
         for endpoint in found:
             if steps.host.listener(endpoint):  # with a full accept queue, the probe would time out
                 return True
-            if not (await steps.host.probe(endpoint, "", {}, 0.0)).problem:
+            if not (await steps.host.probe(endpoint, "", {}, 0.0, CheckScope.FIRST_RESPONSE)).problem:
                 return True
     return False

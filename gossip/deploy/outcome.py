@@ -7,6 +7,7 @@ from msgspec import Struct
 from gossip.deploy.host import AgentLostError, Interrupted
 from gossip.drain.hold_query import Replacement
 from gossip.drain.holds import Target
+from gossip.errors import ConfigError
 
 NOT_RUN = 127
 """The exit code if the deploy's command cannot be started, as in a shell."""
@@ -26,12 +27,18 @@ class Options(Struct, frozen=True, kw_only=True):
     check: tuple[
         str, ...
     ] = ()  # paths or URLs that must respond with 2xx or 3xx before a service gets traffic
+    check_assets: bool = False  # whether the stylesheets and scripts of those pages must load too
     soak: float = 0.0
     require_all_balancers: bool = False
     force: bool = False  # ignores a stopped release and a failed join; an undrain also ends running deploys
     keep_failed: bool = False  # whether ``gossip undrain`` leaves the hold of a failed deploy
     no_wait: bool = False  # whether ``gossip undrain`` skips its checks
     replacement: Replacement | None = None  # only for ``gossip admit``
+
+    def __post_init__(self) -> None:
+        """Raise `ConfigError` for flags that cannot take effect."""
+        if self.check_assets and not self.check:
+            raise ConfigError("--check-assets needs a page: add --check PATH, such as --check /")
 
 
 class Result(StrEnum):

@@ -8,6 +8,7 @@ confirmation: a member that knows no load balancer is not ready. It changes noth
 
 A container's health check keeps the `Confirmation` of its first success. Later checks only probe the
 services, so that an outage of the load balancers or the agent never makes an orchestrator kill applications.
+They follow no redirect and request no asset, because they run every few seconds.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,7 +17,7 @@ from contextlib import suppress
 from msgspec import Struct
 
 from gossip.deploy.balancers import IDLE_INTERVAL, known_balancers
-from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
+from gossip.deploy.host import AgentLostError, CheckScope, ClusterView, DeployHost
 from gossip.deploy.outcome import Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold
 from gossip.deploy.steps import PROBE_INTERVAL, Steps, reasons
@@ -116,7 +117,9 @@ async def _probe_again(host: DeployHost, earlier: Confirmation, own_address: str
     for probe in earlier.probes:
         endpoint = (own_address if probe.address == earlier.host else probe.address, probe.port)
         for path in probe.paths:
-            result = await host.probe(endpoint, path, probe.headers, deadline - host.now())
+            result = await host.probe(
+                endpoint, path, probe.headers, deadline - host.now(), CheckScope.FIRST_RESPONSE
+            )
             if result.problem:
                 return result.problem + result.advice("--wait")
     return ""

@@ -1,14 +1,17 @@
 """Compares the failures of a new release with those of the other servers, and of the time before the deploy.
 
 A soak rejects a release as soon as it is clearly worse. If the soak's time is over and the responses allow no
-judgement, it goes on for up to `MAX_EXTENSION`. What remains in doubt then is a warning.
+judgement, it goes on for up to `MAX_EXTENSION`. What remains in doubt then is a warning. 4xx responses
+are no failures, and have their own rule (`gossip.deploy.client_errors`).
 
 A rolling update of containers waits for more traffic in only one of its soaks. That is the first soak, which
 protects the most clients. With sticky clients it is the last soak, in which all of them reach the release.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
+from gossip.deploy.client_errors import ClientErrorJudge, Reading
 from gossip.drain import comparison
 from gossip.drain.comparison import DEFAULT_CONFIDENCE, NO_ATTEMPTS, Attempts, Confidence
 from gossip.drain.hold_query import Counters, Replacement, Report
@@ -35,6 +38,7 @@ class Soak:
         self.totals: dict[str, Counters] = {}  # by backend
         self._latest: dict[tuple[str, str], Counters] = {}
         self._in_flight: dict[str, int] = {}  # by load balancer
+        self._client_errors: dict[str, ClientErrorJudge] = defaultdict(ClientErrorJudge)  # by backend
 
     def add(self, reports: Mapping[str, Report]) -> None:
         """Count what has happened since each load balancer's previous report."""
@@ -49,6 +53,16 @@ class Soak:
                 if min(steps) < 0:  # the load balancer has restarted
                     steps = [0] * len(steps)
                 self._add_steps(backend, steps)
+        self._add_client_errors(reports)
+
+    def _add_client_errors(self, reports: Mapping[str, Report]) -> None:
+        readings: dict[str, dict[str, Reading]] = defaultdict(dict)
+        for balancer, report in reports.items():
+            # A load balancer up to version 0.10.0 reports no 4xx.
+            for backend, errors in zip(report.counters, report.client_errors, strict=False):
+                readings[backend][balancer] = Reading(report.counters[backend], errors)
+        for backend, by_balancer in readings.items():
+            self._client_errors[backend].add(by_balancer)
 
     def _add_steps(self, backend: str, steps: Sequence[int]) -> None:
         counts = _counts(self.totals.get(backend, Counters()))
@@ -63,7 +77,14 @@ class Soak:
         for backend, total in self.totals.items():
             if is_clearly_worse(total):
                 return self.describe(backend)
+        for backend, judge in self._client_errors.items():
+            if judge.rejects:
+                return judge.describe(backend)
         return ""
+
+    def has_suspect_client_errors(self) -> bool:
+        """Return whether a longer soak may reject the release for its 4xx."""
+        return any(judge.is_suspect for judge in self._client_errors.values())
 
     def final_rejection(self) -> str:
         """Return why the release is rejected although no more responses can be awaited, or "".
@@ -108,7 +129,18 @@ class Soak:
         if not any(total.responses for total in self.totals.values()):
             return ["the soak has shown nothing: no load balancer counted an HTTP response from this host"]
         in_doubt = (backend for backend, total in self.totals.items() if _is_in_doubt(total))
-        return [f"the soak has seen too few responses to judge: {self.describe(each)}" for each in in_doubt]
+        warnings = [
+            f"the soak has seen too few responses to judge: {self.describe(each)}" for each in in_doubt
+        ]
+        for backend, judge in self._client_errors.items():
+            if judge.warns:
+                warnings.append(f"{judge.describe(backend)}: open the site to see whether the release works")
+        return warnings
+
+    def summary(self) -> list[str]:
+        """Return the comparisons of all backends."""
+        client_errors = (judge.describe(backend) for backend, judge in self._client_errors.items())
+        return [*map(self.describe, self.totals), *client_errors]
 
     def describe(self, backend: str) -> str:
         """Return the comparison for one backend."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
-from gossip.deploy.host import ClusterView, DeployHost, MemberView, ProbeResult
+from gossip.deploy.host import CheckScope, ClusterView, DeployHost, MemberView, ProbeResult
 from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
@@ -323,9 +323,10 @@ class Steps:
         found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
         if not found and not (target.is_role and target.tag in advertised(me.tags)):
             return ProbeResult(NOT_ADVERTISED)
+        scope = CheckScope.ASSETS if self.options.check_assets else CheckScope.REDIRECTS
         for endpoint in found:
             for check in self.checks_of(target):
-                result = await self.host.probe(endpoint, check, headers, deadline - self.host.now())
+                result = await self.host.probe(endpoint, check, headers, deadline - self.host.now(), scope)
                 if result.problem:
                     return result
                 if result.warning:
@@ -376,9 +377,9 @@ class Steps:
         return poll
 
     async def soak(self, targets: Sequence[Target]) -> None:
-        """Compare the 5xx rate of `targets` with that of their peers. Raise `RolloutError` if it is worse."""
+        """Compare the errors of `targets` with their peers'. Raise `RolloutError` if `targets` are worse."""
         soak = Soak(self.options.replacement)
-        self.enter("soak", f"comparing the 5xx rate with the other servers' for {self.options.soak:g} s")
+        self.enter("soak", f"comparing the errors with the other servers' for {self.options.soak:g} s")
         ends = self.host.now() + self.options.soak
         while True:
             poll = self.poll(Question.USE, targets, replacement=self.options.replacement)
@@ -398,8 +399,8 @@ class Steps:
                     break
                 self.say(f"{reason}: going on for up to {MAX_EXTENSION:g} s", "waiting")
             await self.host.sleep(SOAK_INTERVAL)
-        for backend in soak.totals:
-            self.say(soak.describe(backend))
+        for line in soak.summary():
+            self.say(line)
         self.log_warnings(poll)
         for warning in soak.warnings():
             self.warn(warning)
@@ -458,6 +459,8 @@ def _reason_to_extend(soak: Soak, poll: Poll) -> str:
     if pending := poll.having(Verdict.PENDING):
         return reasons(pending)
     gets_requests = bool(poll.having(Verdict.YES))
+    if gets_requests and soak.has_suspect_client_errors():
+        return "nearly all responses so far were 4xx"
     return "too few responses so far" if gets_requests and soak.needs_more() else ""
 
 

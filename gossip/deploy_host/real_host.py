@@ -15,6 +15,7 @@ from typing import TypeVar
 from gossip.deploy.host import (
     PRESENT,
     AgentLostError,
+    CheckScope,
     ClusterView,
     Headers,
     Interrupted,
@@ -164,11 +165,13 @@ class RealHost:
                     break
         return responses
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+    ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         is_own = endpoint[0] == self._advertised_host
         return service_probe.probe(
-            endpoint, check, headers, wait, is_own=is_own, while_waiting=self._stay_connected
+            endpoint, check, headers, wait, scope=scope, is_own=is_own, while_waiting=self._stay_connected
         )
 
     def _stay_connected(self) -> None:

@@ -5,14 +5,25 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
-from ipaddress import IPv4Address, IPv6Address
+from itertools import chain
+from typing import cast
 
-from gossip.deploy.host import Headers, ProbeResult
+from gossip.deploy.host import CheckScope, Headers, ProbeResult
 from gossip.deploy.steps import PROBE_INTERVAL
+from gossip.deploy_host.http_response import Response, parse_response
+from gossip.deploy_host.page_check import PageCheck, check_page, shown_path
+from gossip.deploy_host.service_socket import connect, listeners
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
-from gossip.system.http_check import CONNECT_TIMEOUT, PASSING, RESPONSE_TIMEOUT, CheckRequest, read_status
-from gossip.system.tcp_listeners import all_listeners
+from gossip.system.http_check import (
+    CONNECT_TIMEOUT,
+    FALLBACK_HOST,
+    PASSING,
+    READ_SIZE,
+    RESPONSE_TIMEOUT,
+    CheckRequest,
+    read_status,
+)
 from gossip.text.host_port import host_port
 
 HEDGE_INTERVAL = 5.0
@@ -30,6 +41,13 @@ class _Wait:
         self.deadline = time.monotonic() + min(seconds, MAX_RESPONSE_TIME)
         self.meanwhile = meanwhile
 
+    def response_deadline(self) -> float:
+        return max(self.deadline, time.monotonic() + RESPONSE_TIMEOUT)
+
+
+class _NotHttpError(OSError):
+    """The service has responded in another protocol."""
+
 
 def probe(
     endpoint: Endpoint,
@@ -37,6 +55,7 @@ def probe(
     headers: Headers,
     seconds: float = 0.0,
     *,
+    scope: CheckScope = CheckScope.REDIRECTS,
     is_own: bool = False,
     while_waiting: Callable[[], None] = lambda: None,
 ) -> ProbeResult:
@@ -48,78 +67,79 @@ def probe(
             accepted connection is enough.
         headers: those of the load balancers' health check.
         seconds: how long the response may take. It gets at least `RESPONSE_TIMEOUT`.
+        scope: what else to request. All requests go to the address that has accepted the first.
         is_own: whether `endpoint` has the address that this host advertises.
         while_waiting: called before each further connection, until the response arrives.
     """
-    for address in _addresses(endpoint, is_own=is_own):
-        try:
-            connection = socket.create_connection(address, CONNECT_TIMEOUT)
-        except OSError:
-            continue
-        with connection:
-            if not check:
-                return ProbeResult()
-            return _request(connection, endpoint, check, headers, _Wait(seconds, while_waiting))
-    return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
-
-
-def _addresses(endpoint: Endpoint, *, is_own: bool) -> Iterator[Endpoint]:
-    """Yield `endpoint`, and then the local listeners on its port if this host is behind NAT.
-
-    Such a host often cannot reach the address that it advertises.
-    """
-    yield endpoint
-    if is_own and not _is_local(endpoint[0]):
-        for address, _ in listeners(endpoint[1]):
-            if address.is_unspecified:
-                yield "127.0.0.1" if address.version == 4 else "::1", endpoint[1]
-            elif not address.is_loopback:
-                yield str(address), endpoint[1]
-
-
-def _is_local(host: str) -> bool:
-    with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as unused:
-        unused.bind((host, 0))
-        return True
-    return False
+    connection = connect(endpoint, is_own=is_own)
+    if connection is None:
+        return ProbeResult(f"nothing accepts connections at {host_port(*endpoint)}")
+    with connection:
+        if not check:
+            return ProbeResult()
+        request = CheckRequest(endpoint, check, dict(headers))
+        subject = f"GET {request.path} at {host_port(*endpoint)}"
+        return _request(connection, request, subject, scope, _Wait(seconds, while_waiting))
 
 
 def _request(
-    connection: socket.socket, endpoint: Endpoint, check: str, headers: Headers, wait: _Wait
+    connection: socket.socket, sent: CheckRequest, subject: str, scope: CheckScope, wait: _Wait
 ) -> ProbeResult:
-    """Request `check` over `connection`."""
-    sent = CheckRequest(endpoint, check, dict(headers))
-    request = f"GET {sent.path} at {host_port(*endpoint)}"
+    """Send the check's request over `connection`, and judge the page. Each message begins with `subject`."""
     try:
         address = connection.getpeername()[:2]
-        status = _first_status(sent, connection, wait)
-    except TimeoutError:
-        return ProbeResult(f"{request} gets no response", has_timed_out=True)
+        response = _first_response(sent, connection, scope, wait)
     except OSError as error:
-        return ProbeResult(f"{request} fails: {os_reason(error)}")
+        return _failure(subject, error)
     except ValueError:
         return ProbeResult(
-            f"{request} cannot be sent: the load balancer's health check has an invalid header"
+            f"{subject} cannot be sent: the load balancer's health check has an invalid header"
         )
-    if status is None:
-        return ProbeResult(f"{request} gets a response that is not HTTP")
-    if retry := sent.retry_for(status):
-        connection.close()  # a server with one worker may wait for that
-        with suppress(OSError), socket.create_connection(address, CONNECT_TIMEOUT) as second:
-            if second_status := _first_status(retry, second, wait):
-                sent, status = retry, second_status
-    return _result(request, status, sent.headers["Host"])
+    connection.close()  # a server with one worker may wait for that
+
+    def fetch(request: CheckRequest) -> Response:
+        with socket.create_connection(address, CONNECT_TIMEOUT) as another:
+            return _first_response(request, another, scope, wait)
+
+    host_warning = ""
+    if retry := sent.retry_for(response.status):
+        with suppress(OSError):
+            sent, response = retry, fetch(retry)
+            advice = "to test your visitors' Host, write --check http://YOUR-HOST"
+            host_warning = f"{subject} passes only with the Host {FALLBACK_HOST}: {advice}{sent.path}"
+    if response.status not in PASSING:
+        return _rejection(subject, response.status, sent.headers["Host"])
+    if scope is CheckScope.FIRST_RESPONSE:
+        return ProbeResult()
+    result = _load_page(subject, check_page(subject, sent, response, scope), fetch, wait)
+    return result._replace(warning="; ".join(filter(None, (result.warning, host_warning))))
 
 
-def _first_status(request: CheckRequest, first: socket.socket, wait: _Wait) -> int | None:
-    """Send `request` until `first` has a response or a later connection passes, and return the status.
+def _load_page(
+    subject: str, page: PageCheck, fetch: Callable[[CheckRequest], Response], wait: _Wait
+) -> ProbeResult:
+    """Send the requests that `page` needs after its first response, and return its result."""
+    deadline = wait.response_deadline()
+    try:
+        request = next(page)
+        while time.monotonic() < deadline:
+            request = page.send(fetch(request))
+    except StopIteration as finished:
+        return cast("ProbeResult", finished.value)
+    except OSError as error:
+        return _failure(f"{subject} needs {shown_path(request)}, which", error)
+    return ProbeResult(f"{subject} has not finished loading", has_timed_out=True)
+
+
+def _first_response(request: CheckRequest, first: socket.socket, scope: CheckScope, wait: _Wait) -> Response:
+    """Send `request` until `first` has a response or a later connection passes, and return that response.
 
     An application that is loading may accept a connection and never respond to it, so new connections are
     needed. A slow page needs the earlier connections to stay open, and may reject the later ones meanwhile.
     """
-    deadline = max(wait.deadline, time.monotonic() + RESPONSE_TIMEOUT)
+    deadline = wait.response_deadline()
     address, connections = first.getpeername()[:2], [first]
-    interval, status = HEDGE_INTERVAL, None
+    interval, response = HEDGE_INTERVAL, None
     request.send(first)
     with ExitStack() as later:
         while (remaining := deadline - time.monotonic()) > 0:
@@ -127,12 +147,15 @@ def _first_status(request: CheckRequest, first: socket.socket, wait: _Wait) -> i
                 connection = readable[-1]
                 connection.settimeout(max(deadline - time.monotonic(), RESPONSE_TIMEOUT))
                 if connection is first:
-                    return read_status(first)
+                    return _read_response(first, scope)
                 connections.remove(connection)
                 with suppress(OSError), connection:
-                    status = read_status(connection)
-                if status in PASSING or (request.retry_for(status) and status not in BUSY_STATUSES):
-                    return status
+                    response = _read_response(connection, scope)
+                    may_reject_host = (
+                        request.retry_for(response.status) and response.status not in BUSY_STATUSES
+                    )
+                    if response.status in PASSING or may_reject_host:
+                        return response
                 interval = PROBE_INTERVAL  # `first` may never get a response
             elif remaining > interval:
                 interval = HEDGE_INTERVAL
@@ -141,30 +164,45 @@ def _first_status(request: CheckRequest, first: socket.socket, wait: _Wait) -> i
                     connection = later.enter_context(socket.create_connection(address, CONNECT_TIMEOUT))
                     request.send(connection)
                     connections.append(connection)
-    if status is None:
+    if response is None:
         raise TimeoutError
-    return status
+    return response
 
 
-def _result(request: str, status: int, host: str) -> ProbeResult:
+def _read_response(connection: socket.socket, scope: CheckScope) -> Response:
+    head: list[bytes] = []
+    status = read_status(connection, head)
+    if status is None:
+        raise _NotHttpError
+    return parse_response(status, chain(head, _body(connection)), wants_html=scope is CheckScope.ASSETS)
+
+
+def _body(connection: socket.socket) -> Iterator[bytes]:
+    """Yield what arrives within `RESPONSE_TIMEOUT`. A page may be a stream that never ends."""
+    deadline = time.monotonic() + RESPONSE_TIMEOUT
+    with suppress(OSError):
+        while (remaining := deadline - time.monotonic()) > 0:
+            connection.settimeout(remaining)
+            yield connection.recv(READ_SIZE)
+
+
+def _failure(subject: str, error: OSError) -> ProbeResult:
+    if isinstance(error, TimeoutError):
+        return ProbeResult(f"{subject} gets no response", has_timed_out=True)
+    if isinstance(error, _NotHttpError):
+        return ProbeResult(f"{subject} gets a response that is not HTTP")
+    return ProbeResult(f"{subject} fails: {os_reason(error)}")
+
+
+def _rejection(subject: str, status: int, host: str) -> ProbeResult:
     if status == 400:  # how Django rejects a host name
         return ProbeResult(
-            f"{request} returns 400 for the Host {host} (--check http://HOST/PATH sends another)"
+            f"{subject} returns 400 for the Host {host} (--check http://HOST/PATH sends another)"
         )
-    if status not in PASSING:
-        return ProbeResult(f"{request} returns {status}")
-    if status >= 300:
-        advice = "give --check a path that returns 200"
-        return ProbeResult(warning=f"{request} returns the redirect {status}, which proves little: {advice}")
-    return ProbeResult()
+    return ProbeResult(f"{subject} returns {status}")
 
 
 def listening_sockets(endpoint: Endpoint) -> frozenset[str]:
     """Return the inodes of the sockets in this network namespace that accept connections for `endpoint`."""
     host, port = endpoint
     return frozenset(inode for at, inode in listeners(port) if at.is_unspecified or str(at) == host)
-
-
-def listeners(port: int) -> list[tuple[IPv4Address | IPv6Address, str]]:
-    """Return the address and the inode of each socket that listens on `port`."""
-    return [(address, inode) for address, at_port, inode in all_listeners() if at_port == port]

@@ -6,7 +6,7 @@ it is about, so a load balancer never reports on the basis of an earlier phase, 
 """
 
 from collections.abc import Mapping
-from enum import StrEnum
+from enum import IntEnum, StrEnum
 from typing import TypeVar
 from zlib import crc32
 
@@ -29,6 +29,8 @@ MAX_BACKENDS = 8
 """Backends in one report. A response has 1,024 bytes."""
 MAX_GONE_BALANCERS = 4
 """Names in `Report.gone_balancers`."""
+WHOLE_SHARE = 1000
+"""The `ClientErrors.share` of a host that has no peer."""
 
 
 class Question(StrEnum):
@@ -105,6 +107,23 @@ class Counters(Struct, frozen=True, array_like=True):
     before: Attempts = NO_ATTEMPTS  # of the host before its deploy
 
 
+class Balancing(IntEnum):
+    """What a backend distributes among its servers. The values are numbers, which keep a report short."""
+
+    REQUESTS = 0
+    PAGES = 1  # a page's files follow the page
+    CLIENTS = 2  # a cookie, a stick table or a hash chooses the server
+
+
+class ClientErrors(Struct, frozen=True, array_like=True):
+    """The 4xx responses among the attempts of a `Counters`, and what is needed to compare them."""
+
+    own: int
+    peers: int
+    share: int  # the host's part of its own and its peers' weights, out of `WHOLE_SHARE`
+    balancing: Balancing
+
+
 class Report(Struct, frozen=True, omit_defaults=True):
     """One load balancer's response."""
 
@@ -124,6 +143,7 @@ class Report(Struct, frozen=True, omit_defaults=True):
     is_tcp: bool = False  # whether the backend is in TCP mode, with `Question.SERVERS`
     is_sticky: bool = False  # whether a cookie, a stick table or a hash keeps clients on `Replacement.old`
     has_clients: bool = False  # whether its backend has active clients, which all end up on the release
+    client_errors: tuple[ClientErrors, ...] = ()  # in the order of `counters`, for as many backends as fit
 
 
 Message = TypeVar("Message", HoldRequest, Report)
@@ -149,10 +169,16 @@ def _shortened(message: HoldRequest | Report) -> HoldRequest | Report:
     """Return `message` without its least important detail."""
     if isinstance(message, HoldRequest):
         return _shortened_request(message)
-    if message.gone_balancers:
-        return replace(message, gone_balancers=message.gone_balancers[:-1])
+    return _shortened_report(message)
+
+
+def _shortened_report(message: Report) -> Report:
     if message.counters and message.backends:  # the counters name the same backends
         return replace(message, backends=())
+    if message.client_errors:
+        return replace(message, client_errors=message.client_errors[:-1])
+    if message.gone_balancers:
+        return replace(message, gone_balancers=message.gone_balancers[:-1])
     if message.reason or message.warning:
         return replace(message, reason=shortened(message.reason, len(message.reason) // 2), warning="")
     if message.check_headers:

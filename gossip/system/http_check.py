@@ -36,8 +36,12 @@ class CheckRequest:
         """Return the request to try next, if `status` may reject a Host that the user did not choose."""
         has_default_host = self.headers["Host"] == host_port(*self._endpoint)
         if has_default_host and status in MAY_REJECT_HOST:
-            return CheckRequest(self._endpoint, self.path, self.headers | {"Host": FALLBACK_HOST})
+            return self.derive(self.path, {"Host": FALLBACK_HOST})
         return None
+
+    def derive(self, path: str, headers: dict[str, str]) -> "CheckRequest":
+        """Return a request for `path` at the same server, in which `headers` are added or replaced."""
+        return CheckRequest(self._endpoint, path, self.headers | headers)
 
     def send(self, connection: _socket.socket) -> None:
         """Send the request. Raise `ValueError` for an invalid header, or the connection's `OSError`."""
@@ -53,10 +57,11 @@ def send_request(connection: _socket.socket, lines: list[str], encoding: str) ->
     connection.sendall("\r\n".join([*lines, "", ""]).encode(encoding))
 
 
-def read_status(connection: _socket.socket) -> int | None:
+def read_status(connection: _socket.socket, chunks: list[bytes] | None = None) -> int | None:
     """Return the status of the response, or None if the response is not HTTP.
 
     This reads until the headers of the final response end, so that the server can finish writing them.
+    All that was read is appended to `chunks`.
     """
     received = b""
     while len(received) < MAX_HEAD_BYTES:
@@ -64,6 +69,8 @@ def read_status(connection: _socket.socket) -> int | None:
         if not data and not received:
             raise ConnectionError("the server closed the connection without a response")
         received += data
+        if chunks is not None:
+            chunks.append(data)
         *heads, rest = received.replace(b"\r", b"").split(b"\n\n")
         for status in map(_status_of, heads):
             if status is None or status >= PASSING.start:  # skips interim responses, such as Early Hints

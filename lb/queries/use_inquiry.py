@@ -13,7 +13,16 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from gossip.drain.hold_query import MAX_BACKENDS, Counters, Replacement, Report, Verdict
+from gossip.drain.hold_query import (
+    MAX_BACKENDS,
+    WHOLE_SHARE,
+    Balancing,
+    ClientErrors,
+    Counters,
+    Replacement,
+    Report,
+    Verdict,
+)
 from lb.policy.plan import Server
 from lb.policy.view import Responses, ServerName, Servers
 from lb.queries.backend_hosts import Snapshot
@@ -57,6 +66,22 @@ class ResponseCounts:
         waiting = sum(snapshot.error_rates.waiting(name) for name in own if name.backend == backend)
         ours, theirs = self._own.attempts, self._peers.attempts
         return Counters(ours.total, ours.failed, theirs.total, theirs.failed, waiting)
+
+    def client_errors(
+        self, own: Collection[ServerName], views: Servers, balancing: Balancing
+    ) -> ClientErrors:
+        """Return the 4xx up to the latest poll."""
+        serving = [name for name in self._totals if views[name].is_usable and not views[name].is_backup]
+        all_weights = sum(views[name].weight for name in serving)
+        own_weight = sum(views[name].weight for name in serving if name in own)
+        share = WHOLE_SHARE * own_weight // max(1, all_weights)
+        return ClientErrors(self._own.client_errors, self._peers.client_errors, share, balancing)
+
+
+def _balancing(backend: str, snapshot: Snapshot) -> Balancing:
+    if backend in snapshot.decisions.sticky_backends:
+        return Balancing.CLIENTS
+    return Balancing.PAGES if backend in snapshot.decisions.config.page_backends else Balancing.REQUESTS
 
 
 def _non_peers(backend: str, release: str, snapshot: Snapshot) -> list[Server]:
@@ -107,9 +132,12 @@ class UseInquiry:
             reports.append(Report(Verdict.PENDING, reason))
         worst = min(reports, key=lambda report: _WORST_FIRST.index(report.verdict))
 
-        counters = {}
+        soaked = {*own, *accepted}
+        counters, client_errors = {}, []
         for backend in subject.backends[:MAX_BACKENDS]:
-            counters[backend] = self._count_responses(backend, {*own, *accepted}, deploy, snapshot)
+            counters[backend] = self._count_responses(backend, soaked, deploy, snapshot)
+            balancing = _balancing(backend, snapshot)
+            client_errors.append(self._counts[backend].client_errors(soaked, views, balancing))
         is_redirect = any(view.check.is_redirect for view in own.values())
         return Report(
             worst.verdict,
@@ -118,6 +146,7 @@ class UseInquiry:
             requests=sum(view.requests for view in own.values()),
             has_http_check=all(view.check.is_http for view in own.values()),
             counters=counters,
+            client_errors=tuple(client_errors),
             warning="its health check gets only a redirect, which proves little" if is_redirect else "",
         )
 

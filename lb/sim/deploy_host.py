@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from gossip.deploy.host import (
     PRESENT,
     AgentLostError,
+    CheckScope,
     ClusterView,
     Headers,
     Interrupted,
@@ -249,7 +250,9 @@ class SimulatedDeploy:
         self._connected()
         return self._responses
 
-    async def probe(self, endpoint: Endpoint, check: str, headers: Headers, wait: float) -> ProbeResult:
+    async def probe(
+        self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
+    ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
         process = self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1])
         if process is not None and check and process.release is Release.HANG:

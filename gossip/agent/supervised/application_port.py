@@ -20,7 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gossip.deploy_host.service_probe import listeners, probe
+from gossip.deploy_host.service_socket import connect, listeners
 from gossip.drain.targets import Endpoint
 from gossip.run.process_table import may_own_socket
 from gossip.system.tcp_listeners import all_listeners
@@ -90,8 +90,10 @@ class ApplicationPorts:
 
     def _is_forwarded(self, endpoint: Endpoint) -> bool:
         """Return whether an endpoint without a local listener is open, as a published port is."""
-        if not endpoint[0] or probe(endpoint, "", {}, is_own=True).problem:
+        connection = connect(endpoint, is_own=True) if endpoint[0] else None
+        if connection is None:
             return False
+        connection.close()
         return not self._needs_accept or self._accepts_at_any(list(_tcp_listeners()))
 
     def _is_proxied(self, others: Sequence[_Listener]) -> bool:

@@ -49,8 +49,15 @@ def duration_option(name: str, default: str, text: str) -> Callable[[Callable[P,
 
 
 def path_option(text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """Return the flag ``--check``, with the help `text`."""
-    return click.option("--check", metavar="PATH", multiple=True, callback=_checks, help=text)
+    """Return the flag ``--check``, with the help `text`, and ``--check-assets``."""
+    check = click.option("--check", metavar="PATH", multiple=True, callback=_checks, help=text)
+    assets = click.option(
+        "--check-assets",
+        is_flag=True,
+        help="The service must also serve the stylesheets and scripts of each checked page, except for "
+        "those of other hosts.",
+    )
+    return lambda command: check(assets(command))
 
 
 def common_options(command: Callable[P, R]) -> Callable[P, R]:
@@ -88,7 +95,8 @@ up_timeout = duration_option(
     "--up-timeout", "120s", "How long to wait until every load balancer uses the services again."
 )
 check_option = path_option(
-    "A service gets traffic only after GET PATH returns 2xx, or 3xx with a warning. The request has the "
+    "A service gets traffic only after GET PATH returns 2xx or 3xx. Redirects within the host must not "
+    "loop or end in 5xx. The request has the "
     "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable. "
     "Services in TCP mode are exempt if an HTTP service is checked too.",
 )

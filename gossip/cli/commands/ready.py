@@ -43,7 +43,8 @@ MAX_NETWORK_PROBLEMS = 2
 @click.option(
     "--remember",
     is_flag=True,
-    help="After the first success, test only the services' ports and --check, until the container or the "
+    help="After the first success, test only the services' ports and the first status of --check, "
+    "until the container or the "
     "machine restarts. An outage of the load balancers then fails no health check. A failed soak is "
     "remembered for five minutes, and drains the services until the next soak, except for a last server.",
 )
@@ -133,9 +134,8 @@ async def _ready_once(host: "DeployHost", options: "Options", rpc_addr: str) -> 
     from gossip.deploy_host import confirmation_file
     from gossip.deploy_host.repeated_ready import repeated_message
 
-    path = confirmation_file.confirmation_path(
-        f"{rpc_addr} {options.services} {options.check} {options.soak}"
-    )
+    subject = f"{rpc_addr} {options.services} {options.check} {options.soak}"
+    path = confirmation_file.confirmation_path(f"{subject} assets" if options.check_assets else subject)
     # A new container may have the address of an earlier one, whose verdict says nothing about it.
     earlier = None if options.replacement else confirmation_file.load_verdict(path)
     if isinstance(earlier, confirmation_file.Rejection):

@@ -241,7 +241,15 @@ def test_playbook_deploys_one_host_at_a_time_without_failed_requests(
 ) -> None:
     before = pids(servers)
     with load():
-        play("rolling", {"web": servers}, tmp_path, "-e", "service=shop", "-e", "check=/healthz")
+        play(
+            "rolling",
+            {"web": servers},
+            tmp_path,
+            "-e",
+            "service=shop",
+            "-e",
+            "check=/healthz check_assets=true",
+        )
     assert pids(servers).isdisjoint(before)
 
 

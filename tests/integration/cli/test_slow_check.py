@@ -63,7 +63,7 @@ def test_unanswered_connection_does_not_delay_the_request_after_a_failure(listen
                 with suppress(OSError), listener.accept()[0] as later:
                     is_rejected = status == 400 and b"localhost" not in later.recv(4096, socket.MSG_PEEK)
                     respond(later, 400 if is_rejected else 200)
-        assert result.result() == ProbeResult()
+        assert not result.result().problem
 
 
 @pytest.mark.parametrize("seconds", [0, 1e6])

@@ -33,6 +33,7 @@ eval "$script"
 """
 DEFAULT_FILES = ("compose.yaml", "docker-compose.yml", "compose.override.yaml", "docker-compose.override.yml")
 COMMANDS = {"0.2": {"undrain"}, "0.6": {"undrain", "ready"}, "0.7": {"drain", "undrain", "ready", "admit"}}
+COMMANDS["0.11"] = COMMANDS["0.7"]
 
 
 class CommandError(Exception):
@@ -44,7 +45,7 @@ class CommandError(Exception):
 @dataclass(frozen=True)
 class Release:
     image: str
-    agent: str = "0.7"  # a key of COMMANDS, or "" for an image without the agent
+    agent: str = "0.11"  # a key of COMMANDS, or "" for an image without the agent
     check_code: int = 0
     crashes: bool = False
     health: Callable[[float], str] = lambda _: "none"  # by the seconds since the start
@@ -291,6 +292,8 @@ class FakeDocker:
             return json.dumps(info, indent=2)
         if verb not in COMMANDS[container.release.agent]:
             raise CommandError(f"no such command {verb}", 2)
+        if "--check-assets" in flags and container.release.agent != "0.11":
+            raise CommandError("no such option", 2)
         if "--help" not in flags:
             self._act(container, verb, flags)
         return ""

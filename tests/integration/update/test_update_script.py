@@ -367,3 +367,20 @@ def test_empty_check_does_not_replace_the_health_check_of_docker(docker):
     docker.release = Release("bad", health=lambda _: "unhealthy")
     assert docker.update("--check ''")[0] == 1
     assert_serving(docker, "old")
+
+
+@pytest.mark.parametrize("version", ["0.2", "0.6", "0.7"])
+def test_agent_that_is_too_old_to_check_assets_leaves_the_site_as_it_was(docker, version):
+    docker.up("running")
+    docker.release = Release("new", agent=version)
+    code, output = docker.update("--check / --check-assets")
+    assert (code, docker.checks) == (2, [])
+    assert "too old for --check-assets" in output
+    assert_serving(docker, "old")
+
+
+def test_assets_without_a_page_are_refused_before_any_change(docker):
+    docker.up("running")
+    code, output = docker.update("--check-assets")
+    assert (code, docker.events) == (2, [])
+    assert "add --check PATH" in output

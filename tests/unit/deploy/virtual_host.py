@@ -129,7 +129,7 @@ class VirtualHost:
         encode = hold_query.encode if name == hold_query.NAME else bytes
         return {member: encode(report) for member, report in reports.items() if report is not None}
 
-    async def probe(self, endpoint, check, headers, wait):
+    async def probe(self, endpoint, check, headers, wait, _scope):
         self.probes.append((endpoint, check, headers))
         if check and (needed := self.response_times.get(endpoint[1])):
             wait = max(wait, RESPONSE_TIMEOUT)
