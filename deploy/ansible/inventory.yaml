@@ -3,7 +3,10 @@ balancers:
   hosts:
     lb-1:
   vars:
-    gossip_settings: {GOSSIP_LB_LISTEN: ":80", GOSSIP_LB_TAKE_OVER: true}   # replaces haproxy.cfg, and keeps a copy
+    gossip_settings:
+      GOSSIP_LB_LISTEN: ":80"
+      GOSSIP_LB_TAKE_OVER: true        # replaces haproxy.cfg, and keeps a copy
+      GOSSIP_LB_WAIT_FOR_SERVER: 30s   # requests wait while all servers restart
 web:
   hosts:
     web-1:

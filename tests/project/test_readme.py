@@ -22,7 +22,7 @@ def is_free(host: str) -> bool:
 
 
 def pause_until(pattern: str) -> str:
-    """Return a command that replaces the reader's pause before the next line."""
+    """Return a command that waits for `pattern`. The README's pauses may be too short on a busy machine."""
     return f"until gossip members | grep -q '{pattern}'; do sleep 0.5; done"
 
 

@@ -51,9 +51,11 @@ RECIPES = {
 OTHERS = "others"
 NAMED_BY_VARIABLE = (r"GOSSIP_LB_CONFIG: .?\$\{LB_CONFIG", "LB_CONFIG=/etc/gossip/lb.toml")
 NEEDS = {
+    "requests wait during a restart": {OTHERS: ["(?i)wait_for_server.*30s"]},
     "a page keeps its files": {OTHERS: ['page_cookie = "gossip_page"']},
     "a broken release stops without visitors": {
-        OTHERS: [r"update web --check \S+ --soak"],
+        OTHERS: ["update web --check / --check-assets --soak"],
+        "production": [r"update web --check \S+ --soak"],  # another backend serves its files
         "sidecar": ['health_check = "/"', "gossip ready"],
         "hosts": ['health_check = "/', r"gossip deploy .*\|\| break"],
         "swarm": ['health_check = "/"', "gossip, ready", "start-first, failure_action: rollback"],
