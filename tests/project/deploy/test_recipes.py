@@ -27,7 +27,7 @@ def kubernetes() -> str:
     components = yaml.safe_load(blocks("howto/kubernetes.md", "Start the site")[0])["components"]
     patches = (name.replace("gossip", "deploy/kubernetes") + "/*" for name in components)
     page = code("howto/kubernetes.md", "Write the settings", "Start the site")
-    return files("deploy/kubernetes/web.yaml", *patches) + page
+    return files("deploy/kubernetes/web.yaml", "deploy/kubernetes/haproxy.yaml", *patches) + page
 
 
 README_SETTINGS = blocks("../README.md", "Start the site")[2]
