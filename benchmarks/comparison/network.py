@@ -31,6 +31,7 @@ class Bridge(Loopback):
         # Without a fixed address, a bridge takes the address of one of its ports, which may be unplugged.
         _run("ip link add switch address 02:00:00:00:00:01 up type bridge")
         _run(f"ip address add {self.balancer}/16 dev switch")
+        _run("ip link add unplugged type bridge")  # stays down, so it drops all packets of its ports
 
     def add(self, host: str) -> None:
         """Create a namespace and a port, both named after the address `host`."""
@@ -47,8 +48,9 @@ class Bridge(Loopback):
 
 
 def unplug(host: str) -> None:
-    """Disconnect a host of the `Bridge`. Its address then responds to nothing, not even to ARP."""
-    _run(f"ip link set {host} nomaster")
+    """Disconnect a host of the `Bridge`. No packet passes in either direction, not even ARP."""
+    # A port without a bridge would deliver the host's packets to the load balancer, whose namespace it is in.
+    _run(f"ip link set {host} master unplugged")
 
 
 def plug_in(host: str) -> None:
