@@ -271,7 +271,9 @@ class Controller:
         self._events.log_capacity(self._reconciler.full)
         state = self._reconciler.state
         if str(state) != self.state:
-            self._events.log_state(state, self.state, now - self.state_since, self._reconciler.kept)
+            self._events.log_state(
+                state, self.state, now - self.state_since, self._reconciler.kept, healths.values()
+            )
             self.state, self.state_since = str(state), now
 
     async def _pass_on(self) -> None:

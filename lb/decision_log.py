@@ -6,7 +6,7 @@ what the operator can do. A rejected or renamed member is logged only once.
 """
 
 import logging
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Mapping, Sequence
 
 from gossip.settings.duration import Seconds
 from gossip.text.phrases import listed
@@ -25,10 +25,12 @@ Beyond this limit, the oldest is forgotten and may be logged a second time.
 MAX_NAMES = 10
 """The maximum number of servers that one log line names."""
 
+_CHECK_PEERS = "check that the other agents are running, and the network between this agent and its peers"
+_START_PEERS = "the servers' hosts respond, but nothing listens: start the applications and their agents"
 _WAITS: Mapping[str, tuple[str, str]] = {
     WaitReason.ISOLATED: (
         "to hear from a member of the cluster",
-        "check the network between this agent and its peers",
+        _CHECK_PEERS,
     ),
     WaitReason.MOVING: (
         "haproxy to report the servers DOWN, or their new addresses to answer",
@@ -42,7 +44,7 @@ _WAITS: Mapping[str, tuple[str, str]] = {
     WaitReason.SILENT: ("unresponsive servers to recover, in case they are only cut off (at most 30s)", ""),
     WaitReason.MINORITY: (
         "most of the cluster to become reachable again (at most 5m, if some members are reachable)",
-        "check the network between this agent and its peers",
+        _CHECK_PEERS,
     ),
     WaitReason.UNCONFIRMED: (
         "haproxy's view of the servers",
@@ -52,10 +54,16 @@ _WAITS: Mapping[str, tuple[str, str]] = {
 """For each `WaitReason`: what the policy is waiting for, and what the operator can do."""
 
 
-def waits_and_remedies(state: PolicyState) -> tuple[str, str]:
-    """Return what `state` is waiting for, and what the operator can do. Either text can be empty."""
+def waits_and_remedies(state: PolicyState, healths: Collection[Health]) -> tuple[str, str]:
+    """Return what `state` is waiting for, and what the operator can do. Either text can be empty.
+
+    `healths` has the health of each server.
+    """
     waits = [_WAITS[reason] for reason in state.detail.split(",") if reason in _WAITS]
-    return "; ".join(wait for wait, _ in waits), "; ".join(remedy for _, remedy in waits if remedy)
+    remedies = "; ".join(remedy for _, remedy in waits if remedy)
+    if remedies and set(healths) == {Health.REFUSED}:  # a refusal shows that the network works
+        remedies = _START_PEERS
+    return "; ".join(wait for wait, _ in waits), remedies
 
 
 class DecisionLog:
@@ -97,11 +105,18 @@ class DecisionLog:
             if (server := after or before) is not None:
                 _log_change(details, server, is_planned=after is not None, was_planned=before is not None)
 
-    def log_state(self, state: PolicyState, previous: str, lasted: float, kept: Sequence[str]) -> None:
+    def log_state(
+        self,
+        state: PolicyState,
+        previous: str,
+        lasted: float,
+        kept: Sequence[str],
+        healths: Collection[Health] = (),
+    ) -> None:
         """Log the new `state` and the servers that it keeps. The `previous` state lasted `lasted` seconds."""
         fields: dict[str, object] = {"event": "lb.state", "state": str(state), "previous": previous}
         fields["for"] = Seconds(lasted)
-        waits_for, remedies = waits_and_remedies(state)
+        waits_for, remedies = waits_and_remedies(state, healths)
         if waits_for:
             fields["waits_for"] = waits_for
         if waits_for and kept:

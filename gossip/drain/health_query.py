@@ -9,9 +9,15 @@ from collections.abc import Iterable
 from enum import StrEnum
 from typing import NamedTuple
 
+from gossip.text.host_port import parse_port
+
 HEALTH, HOST_HEALTH = "lb-health", "lb-host-health"
 ONLY_BACKENDS = b"backends"
 """The payload of a `HEALTH` query that wants no other problems."""
+ROUTING = b"routing"
+"""The payload of a `HEALTH` query that wants a summary of the routes and the protected paths instead."""
+NOTES = b"notes"
+"""The payload of a `HOST_HEALTH` query that wants `HostNotes` instead. Older releases ignore the payload."""
 MAX_RESPONSE_BYTES = 800
 """Size of a response. With the load balancer's name, it fits into Serf's limit of 1,024 bytes."""
 
@@ -37,6 +43,13 @@ class HealthLine(NamedTuple):
     text: str
 
 
+class HostNotes(NamedTuple):
+    """The ports at a host's own address to which a load balancer cannot connect, and the balancer's notes."""
+
+    unconnected_ports: list[int]
+    texts: list[str]
+
+
 def balancer_failed_text(name: str) -> str:
     """Return the statement that the load balancer `name` has failed."""
     return f"load balancer {name} has failed"
@@ -58,20 +71,41 @@ def encode_health(lines: Iterable[HealthLine]) -> bytes:
     response = b""
     for position, line in enumerate(ordered):
         omitted = f"{len(ordered) - position} more; run 'gossip-lb status' on the load balancer"
-        last_line = _encode(HealthLine(line.severity, omitted))
+        last_line = _encode(line.severity, omitted)
         # The reserve is twice that line, because the next count may have a longer severity.
-        if len(response) + len(_encode(line)) + 2 * len(last_line) > MAX_RESPONSE_BYTES:
+        if len(response) + len(_encode(*line)) + 2 * len(last_line) > MAX_RESPONSE_BYTES:
             return response + last_line
-        response += _encode(line)
+        response += _encode(*line)
     return response
 
 
 def decode_health(payload: bytes) -> list[HealthLine]:
     """Return the lines of a response. Lines that cannot be parsed are skipped."""
-    parts = (line.partition(" ") for line in payload.decode("utf-8", "replace").split("\n"))
-    return [HealthLine(Severity(word), text) for word, _, text in parts if word in tuple(Severity)]
+    return [HealthLine(Severity(word), text) for word, _, text in _decode(payload) if word in tuple(Severity)]
 
 
-def _encode(line: HealthLine) -> bytes:
-    text = line.text.replace("\n", " ")  # a member's name must not start a line of its own
-    return f"{line.severity} {text}\n".encode("utf-8", "replace")
+def encode_notes(notes: HostNotes) -> bytes:
+    """Return a response with those lines that fit into `MAX_RESPONSE_BYTES`."""
+    lines = [_encode("port", str(port)) for port in notes.unconnected_ports]
+    lines += [_encode("note", text) for text in notes.texts]
+    response = b""
+    for line in lines:
+        if len(response) + len(line) <= MAX_RESPONSE_BYTES:
+            response += line
+    return response
+
+
+def decode_notes(payload: bytes) -> HostNotes:
+    """Return the notes of a response. Lines that cannot be parsed are skipped."""
+    lines = _decode(payload)
+    ports = (parse_port(text) for word, _, text in lines if word == "port")
+    return HostNotes(list(filter(None, ports)), [text for word, _, text in lines if word == "note"])
+
+
+def _decode(payload: bytes) -> list[tuple[str, str, str]]:
+    return [line.partition(" ") for line in payload.decode("utf-8", "replace").split("\n")]
+
+
+def _encode(word: str, text: str) -> bytes:
+    text = text.replace("\n", " ")  # a member's name must not start a line of its own
+    return f"{word} {text}\n".encode("utf-8", "replace")

@@ -43,7 +43,7 @@ from gossip.ipc.bodies import (
 )
 from gossip.ipc.case_bodies import Explain, Explanation
 from gossip.ipc.coordinate_bodies import FoundCoordinate, GetCoordinate
-from gossip.ipc.doctor_bodies import Diagnosis
+from gossip.ipc.doctor_bodies import Diagnosis, Notes
 from gossip.ipc.fields import Fields, as_fields, number, text
 from gossip.ipc.overview_bodies import Overview
 from gossip.ipc.query_bodies import (
@@ -97,7 +97,7 @@ BODILESS_ERRORS = frozenset((AUTHENTICATION_REQUIRED, HANDSHAKE_REQUIRED, UNSUPP
 
 
 class Command(StrEnum):
-    """The IPC commands. Serf does not have ``explain``, ``doctor``, ``overview`` and ``reload``."""
+    """The IPC commands. Serf lacks ``explain``, ``doctor``, ``overview``, ``reload`` and ``notes``."""
 
     HANDSHAKE = "handshake"
     AUTH = "auth"
@@ -123,6 +123,7 @@ class Command(StrEnum):
     DOCTOR = "doctor"
     OVERVIEW = "overview"
     RELOAD = "reload"
+    NOTES = "notes"
 
 
 REQUEST_BODIES: Final[Mapping[str, type[RequestBody]]] = {
@@ -160,6 +161,7 @@ RESPONSE_BODIES: Final[Mapping[str, ResponseBody]] = {
     Command.DOCTOR: Diagnosis(),
     Command.OVERVIEW: Overview(),
     Command.RELOAD: ReloadResult(),
+    Command.NOTES: Notes(),
 }
 """The commands that have a response body, and the empty body that is sent along with an error."""
 

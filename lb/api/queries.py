@@ -57,7 +57,7 @@ class QueryHandlers:
 
     async def _status(self, _request: Request) -> Response:
         """Return the content of ``/v1/lb``, and the digests of haproxy.cfg, the worker and the plan."""
-        status = await self.reporter.read()
+        status = await self.reporter.examine()
         digests = await self._digests()
         freeze = self.applier.freeze
         response = CommandStatus(
@@ -133,6 +133,7 @@ class QueryHandlers:
                 "frozen": self.applier.freeze is not None,
                 "decided": desired.reason if desired is not None and is_pending else "",
                 "problem": str(self.applier.freeze or self.applier.status.fault(trio.current_time())),
+                "unapplied_edit": await self.reporter.unapplied_edit(),
                 "diff": await trio.to_thread.run_sync(unified, present, content, ("now", "next")),
             }
         )

@@ -14,6 +14,8 @@ def format_plan(response: dict[str, Any]) -> str:
         paragraph(f"not applied yet: {without_repeats(response['decided'])}") if response["decided"] else []
     )
     lines += paragraph(f"problem: {response['problem']}") if response["problem"] else []
+    edit = response.get("unapplied_edit")  # an older gossip-lb lacks the key
+    lines += paragraph(f"note: {edit}") if edit else []
     when = "after 'gossip-lb unfreeze'" if response.get("frozen") else f"in about {response['seconds']:g} s"
     changes = (
         f"{change['member']} {change['reason']}"
@@ -25,7 +27,7 @@ def format_plan(response: dict[str, Any]) -> str:
     if not response["diff"] and response["decided"]:
         return "\n".join([*lines, "haproxy.cfg has this change, but HAProxy has not loaded it yet"])
     if not response["diff"]:
-        return "\n".join([*lines, "No changes pending."])
+        return "\n".join([*lines, "No other changes pending." if edit else "No changes pending."])
     return "\n".join([*lines, format_diff(response)])
 
 

@@ -13,7 +13,7 @@ from gossip.agent.agent import Agent
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.config.unit_view import with_edited_variables
 from gossip.agent.dry_start import listeners_of
-from gossip.agent.tasks.reload import Accept, LoadedSettings, changed_keys
+from gossip.agent.tasks.reload import Accept, LoadedSettings, SettingsOrigin, changed_keys
 from gossip.errors import ConfigError
 from gossip.ipc.overview_bodies import as_json_object
 from gossip.ipc.reload_bodies import ReloadResult
@@ -28,7 +28,7 @@ from lb.haproxy.sync.applier import ConfigApplier
 from lb.settings.loader import Settings
 from lb.settings.locations import RELOAD_PATH
 from lb.site.advice import advice_lines
-from lb.site.reload import reloaded_settings
+from lb.site.reload import LIVE_SETTINGS, reloaded_settings
 from lb.status.lost_passwords import warn_about_lost_passwords
 
 log = logging.getLogger("lb")
@@ -49,6 +49,7 @@ class Reloads:
         self, settings: Settings, source: SettingsSource, current: CurrentSite, applier: ConfigApplier
     ) -> None:
         self.extra_seeds: Sequence[str] = ()  # the peers of the previous run
+        self.origin = SettingsOrigin("gossip-lb", "gossip-lb check", [settings.file] if settings.file else [])
         self._file = settings.file
         self._source = source
         self._current = current
@@ -66,7 +67,10 @@ class Reloads:
     def load(self) -> LoadedSettings:
         """Read the settings for the agent's `Reloader`. This method blocks."""
         fresh = self._read(os.environ)
-        return LoadedSettings(fresh.agent, partial(self._apply, fresh))
+        changed = changed_keys(self._current.site.settings, fresh.lb)
+        live = [key for key in changed if key in LIVE_SETTINGS]
+        needs_restart = [key for key in changed if key not in LIVE_SETTINGS]
+        return LoadedSettings(fresh.agent, partial(self._apply, fresh), live, needs_restart)
 
     def _read(self, environ: Mapping[str, str]) -> Settings:
         fresh = self._source.load(environ)

@@ -93,6 +93,7 @@ class ErrorRates:
         self._buckets: dict[Subject, deque[_Bucket]] = {}  # oldest first
         self._failed_at: dict[Subject, float] = {}  # the time of the last failed attempt
         self._retried_at: dict[ServerName, float] = {}  # when the counter of retries last increased
+        self._sent_5xx_at: dict[Subject, float] = {}
 
     def observe(self, view: WorkerView) -> None:
         """Count the responses since the previous view. Those in the first view are of unknown age."""
@@ -107,6 +108,7 @@ class ErrorRates:
         for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
             del self._totals[subject], self._buckets[subject]
             self._failed_at.pop(subject, None)
+            self._sent_5xx_at.pop(subject, None)
         for name in self._open.keys() - view.servers.keys():
             del self._open[name]
         for name in self._retried_at.keys() - view.servers.keys():
@@ -142,6 +144,10 @@ class ErrorRates:
         """
         return now < self._retried_at.get(server, -inf) + MAX_RETRY_DELAY
 
+    def has_sent_5xx(self, server: ServerName, now: float) -> bool:
+        """Return whether `server` itself has sent a 5xx recently. Its other errors have no valid response."""
+        return now < self._sent_5xx_at.get(server, -inf) + WINDOW
+
     def has_streams(self, name: ServerName, server: ServerView) -> bool:
         """Return whether a request is open after its response header: a WebSocket, event stream or download.
 
@@ -157,12 +163,16 @@ class ErrorRates:
             return set()
         recent = {name: self.recent(name, now) for name in servers}
         of_all = sum((each.attempts for each in recent.values()), NO_ATTEMPTS)
+        do_clients_notice = is_failing(sum(recent.values(), NO_RESPONSES))
         failing = set()
         for name, responses in recent.items():
             peers = of_all - responses.attempts
             own = responses.attempts + Attempts(self.waiting(name))
             is_worse = peers.total > 0 and is_clearly_worse(own, peers)
-            if is_worse or (responses.attempts.mostly_fail and is_failing(responses)):
+            # If all attempts of a request fail, only the last server gets the error. The others get retries.
+            shares_errors = do_clients_notice and responses.retried >= MIN_ERRORS
+            has_errors = is_failing(responses) or shares_errors
+            if is_worse or (responses.attempts.mostly_fail and has_errors):
                 failing.add(name)
         return failing
 
@@ -186,6 +196,8 @@ class ErrorRates:
                 self._retried_at[name] = after.taken_at
             if server.responses is None:
                 continue
+            if server.errors > previous.errors:
+                self._sent_5xx_at[name] = after.taken_at
             was_open, shared = self._open.get(name, _NOTHING_OPEN), backends.get(name.backend, BackendView())
             ended = _ends(previous, server, was_open, shared, has_tunnels=name.backend in self._with_tunnels)
             self._open[name] = ended.still_open
@@ -273,7 +285,8 @@ def _ends(
     with_final = after.requests - waiting - (informed - maybe_ended)
     declined = min(max(0, declined - aborts), with_final)
     client_errors = _increase(before.client_errors, after.client_errors)
-    responses = Responses(max(0, total), errors + lost + truncated, new.retries, abandoned, client_errors)
+    failures, redirects = errors + lost + truncated, _increase(client_errors, new.declined)
+    responses = Responses(max(0, total), failures, new.retries, abandoned, client_errors, redirects)
     credited = informed if has_tunnels else 0
     still_open = _Open(waiting, informed, declined, credited, maybe_ended)
     return _Ends(responses, lost, truncated, still_open)

@@ -107,6 +107,11 @@ class Check(Struct, frozen=True, gc=False):
         return self.state in (CheckState.UNREACHABLE, CheckState.SLOW)
 
     @property
+    def cannot_connect(self) -> bool:
+        """Whether the check has failed before it had a connection."""
+        return self.state in (CheckState.REFUSED, CheckState.UNREACHABLE)
+
+    @property
     def failure(self) -> str:
         """Why a server is down, such as "Connection refused (L4CON)", even if no check has failed."""
         if not self.has_failed:
@@ -204,6 +209,7 @@ class Responses(Struct, frozen=True, gc=False):
     retried: int = 0  # failed attempts that a retry has hidden from the client
     abandoned: int = 0  # requests that the client cancelled before the response began
     client_errors: int = 0  # the 4xx among `total`, which are no failures; counted only for a server
+    redirects: int = 0  # the 3xx among `total`; counted only for a server
 
     def __add__(self, other: "Responses") -> "Responses":
         return Responses(
@@ -212,6 +218,7 @@ class Responses(Struct, frozen=True, gc=False):
             self.retried + other.retried,
             self.abandoned + other.abandoned,
             self.client_errors + other.client_errors,
+            self.redirects + other.redirects,
         )
 
     def __sub__(self, other: "Responses") -> "Responses":
@@ -221,6 +228,7 @@ class Responses(Struct, frozen=True, gc=False):
             self.retried - other.retried,
             self.abandoned - other.abandoned,
             self.client_errors - other.client_errors,
+            self.redirects - other.redirects,
         )
 
     @property

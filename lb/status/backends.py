@@ -10,7 +10,16 @@ from gossip.drain.health_query import HealthLine, Severity, percent, worst_first
 from gossip.text.phrases import counted, listed
 from lb.policy.error_rate import WINDOW, ErrorRates, is_failing
 from lb.policy.traffic.findings import NO_FINDINGS, Findings, Kept
-from lb.policy.view import CheckState, Responses, ServerName, Servers, ServerView, Traffic, WorkerView
+from lb.policy.view import (
+    NO_RESPONSES,
+    CheckState,
+    Responses,
+    ServerName,
+    Servers,
+    ServerView,
+    Traffic,
+    WorkerView,
+)
 
 MAX_HEADLINE_PARTS = 3
 """Problems that the headline names. Further problems are only counted."""
@@ -51,6 +60,9 @@ class BackendHealth(Struct, frozen=True):
         fail_alike: whether there are several servers, and all have the same fault.
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
+        from_servers: the sum of the servers' recent counts, without HAProxy's own responses.
+        sends_5xx: whether a server has recently sent a 5xx itself.
+        waiting: the requests at the servers that have no response header yet.
     """
 
     name: str
@@ -70,6 +82,9 @@ class BackendHealth(Struct, frozen=True):
     is_on_backup: bool
     is_in_maintenance: bool
     has_only_redirects: bool  # every health check that passes gets a redirect
+    from_servers: Responses = NO_RESPONSES
+    sends_5xx: bool = False
+    waiting: int = 0
 
     @property
     def servers(self) -> int:
@@ -181,7 +196,8 @@ class BackendJudge:
         is_http: bool,
         is_in_maintenance: bool,
     ) -> BackendHealth:
-        recent = self._recent(name, servers, now)
+        from_servers = sum((self._rates.recent(each, now) for each in servers), NO_RESPONSES)
+        recent = self._recent(name, from_servers, now)
         failing = self._rates.failing(servers, now) | ejected
         states = Counter(server.traffic for server in servers.values())
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
@@ -209,6 +225,9 @@ class BackendJudge:
             is_on_backup=states[Traffic.BACKUP] > 0,
             is_in_maintenance=is_in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
+            from_servers=from_servers,
+            sends_5xx=any(self._rates.has_sent_5xx(each, now) for each in failing or servers),
+            waiting=sum(map(self._rates.waiting, servers)),
         )
 
     def _is_failing(self, backend: str, recent: Responses, now: float) -> bool:
@@ -227,10 +246,10 @@ class BackendJudge:
         some_are_worse = 0 < len(in_use.keys() & failing) < len(in_use)
         return not some_are_worse and all(self._rates.recent(name, now).attempts.failed for name in in_use)
 
-    def _recent(self, backend: str, servers: Servers, now: float) -> Responses:
+    def _recent(self, backend: str, from_servers: Responses, now: float) -> Responses:
         """Return the recent responses without those of the maintenance page, which reach no server."""
         if now < self._maintenance_seen.get(backend, -math.inf) + ERROR_TAIL:
-            return sum((self._rates.recent(name, now) for name in servers), Responses())
+            return from_servers
         return self._rates.recent(backend, now)
 
 

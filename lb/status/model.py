@@ -6,6 +6,7 @@ OpenAPI schemas from these types, including their docstrings.
 """
 
 from collections.abc import Mapping
+from enum import StrEnum
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -30,6 +31,29 @@ Recent = Annotated[Count | None, _doc("A count over the last 15 s. Null for a TC
 ErrorRatio = Annotated[float | None, _doc("The share of 5xx among the recent responses, from 0 to 1")]
 
 
+class NoteKind(StrEnum):
+    """What a note is about."""
+
+    SETTINGS = "settings"
+    PEER_SETTINGS = "peer settings"
+    SHARED_PORT = "shared port"
+    NETWORK = "network"
+    CONNECTION = "connection"
+    HEALTH_CHECK = "health check"
+    FAILED_REQUESTS = "failed requests"
+    UNROUTED = "unrouted"
+    CLIENT_ERRORS = "client errors"
+    REDIRECTS = "redirects"
+
+
+class NoteRow(Struct, frozen=True):
+    """A likely cause of an incident, with its remedy. A note changes no severity, exit code or readiness."""
+
+    kind: Annotated[str, _one_of(*NoteKind)]
+    text: str
+    backend: Annotated[str, _doc("Empty unless the note is about one backend")] = ""
+
+
 class BackendRow(Struct, frozen=True, kw_only=True):
     """One backend, with all servers that HAProxy has in it."""
 
@@ -47,6 +71,7 @@ class BackendRow(Struct, frozen=True, kw_only=True):
     errors_per_second: Annotated[float | None, _doc("Responses with status 5xx, including HAProxy's own")]
     recent_responses: Recent = None
     recent_errors: Recent = None
+    recent_client_errors: Annotated[Count, _doc("The 4xx that the servers have sent in the last 15 s")] = 0
     error_ratio: ErrorRatio = None
     is_failing: Annotated[bool, _doc("Recent errors have reached 5% of the responses")] = False
     failing_servers: tuple[str, ...] = ()
@@ -188,6 +213,7 @@ class BalancerStatus(Struct, frozen=True, kw_only=True):
 
     severity: Severity = Severity.UNKNOWN
     headline: Annotated[str, _doc("The state of the traffic, in one line")] = ""
+    notes: tuple[NoteRow, ...] = ()
     backends: tuple[BackendRow, ...] = ()
     releases: tuple[ReleasesRow, ...] = ()
     stopped_releases: tuple[StoppedReleaseRow, ...] = ()

@@ -116,10 +116,10 @@ def failed_join(observer: str, seed: str, error: str) -> DoctorFinding:
 
 
 def key_mismatch(observer: str, peer: str) -> DoctorFinding:
-    """Return the finding for a `peer` that has another key, or for which only one side has a key."""
-    seen = f"{observer} rejects {peer}: the encryption key differs"
+    """Return the finding for a `peer` whose messages cannot be decrypted, which a label can cause too."""
+    seen = f"{observer} rejects {peer}: the encryption key or the label differs"
     remedy = (
-        f"give {peer} and {observer} the same key (--encrypt-file or --keyring-file): "
+        f"give {peer} and {observer} the same key (--encrypt-file or --keyring-file) and label: "
         "compare the key= values that both agents log at startup"
     )
     return DoctorFinding(ERROR, "key", peer, f"{peer} -> {observer}", seen, remedy)

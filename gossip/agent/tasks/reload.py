@@ -10,9 +10,10 @@ from __future__ import annotations
 import logging
 import os
 from base64 import b64encode
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
 
 RELOADED = live_settings(AgentConfig)
 """The settings that a reload applies; a change of any other needs a restart."""
+READ_TIMEOUT = 3.0
+"""Seconds that a status command waits for the settings, whose disk may hang."""
 _INTERRUPTED = "the reload ended with an internal error: see the log"
 
 log = logging.getLogger("gossip.agent")
@@ -42,11 +45,22 @@ class LoadedSettings(NamedTuple):
     """The agent's new settings, and how to apply the rest of the program's settings.
 
     `apply` validates the rest, calls `Accept`, and only then changes anything. It returns the result for the
-    rest, or raises `GossipError` to reject the reload.
+    rest, or raises `GossipError` to reject the reload. `changed` and `needs_restart` name the rest's settings
+    that differ from those in effect: those that a reload applies, and the others.
     """
 
     config: AgentConfig
     apply: Callable[[Accept], Awaitable[ReloadResult]]
+    changed: Sequence[str] = ()
+    needs_restart: Sequence[str] = ()
+
+
+class SettingsOrigin(NamedTuple):
+    """How a note names a program's settings: their `files`, and the command that shows an error in them."""
+
+    program: str = "gossip"
+    check_command: str = "gossip reload"
+    files: Sequence[Path] = ()
 
 
 Load = Callable[[], AgentConfig | LoadedSettings]
@@ -75,10 +89,11 @@ class _Request:
 class Reloader:
     """Reloads an agent's configuration on request by calling `load`. Keep `run` running."""
 
-    def __init__(self, agent: ReloadedAgent, load: Load) -> None:
+    def __init__(self, agent: ReloadedAgent, load: Load, origin: SettingsOrigin | None = None) -> None:
         self.rejection = ""  # why the last reload was rejected, or "" if it succeeded
         self._agent = agent
         self._load = load
+        self._origin = origin or SettingsOrigin()
         self._next = _Request()
         self._thread = trio.CapacityLimiter(1)
         self._key_file_version = key_file_version(os.environ)
@@ -114,17 +129,45 @@ class Reloader:
 
     async def _reload(self) -> ReloadResult:
         refresh_variables(os.environ, ENVIRONMENT_PREFIX)  # reads from /run, which is in memory
-        loaded = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True, limiter=self._thread)
-        fresh = loaded.config if isinstance(loaded, LoadedSettings) else loaded
-        applied = [key for key in changed_keys(self._agent.config, fresh) if key in RELOADED]
-        apply = loaded.apply if isinstance(loaded, LoadedSettings) else accept_alone
-        rest = await apply(partial(self._accept, fresh))
+        loaded = await self._read()
+        fresh = loaded.config
+        applied = self._live_changes(fresh)
+        rest = await loaded.apply(partial(self._accept, fresh))
         log.info("configuration reloaded", extra={"changed": ",".join(applied), "log_level": fresh.log_level})
         if needs_restart := await self.restart_keys(fresh):
             log.warning("configuration changed: restart to apply", extra={"keys": ",".join(needs_restart)})
         return rest._replace(
             changed=(*applied, *rest.changed), needs_restart=(*needs_restart, *rest.needs_restart)
         )
+
+    async def unapplied_edit(self) -> str:
+        """Return a note if the stored settings differ from those in effect, and "" otherwise.
+
+        Other members receive the note. It therefore has no value and no error text, which may show a secret.
+        """
+        program, check_command, paths = self._origin
+        files = " and ".join(map(str, paths))
+        settings = f"the settings in {files}" if files else "the settings"
+        try:
+            with trio.fail_after(READ_TIMEOUT):
+                loaded = await self._read()
+                needs_restart = [*await self.restart_keys(loaded.config), *loaded.needs_restart]
+        except trio.TooSlowError:
+            return ""
+        except GossipError:
+            return f"{settings} cannot be loaded, so the next start would fail; run '{check_command}'"
+        changed = [*self._live_changes(loaded.config), *loaded.changed, *needs_restart]
+        if not changed:
+            return ""
+        remedy = f"restart {program}" if needs_restart else f"run '{program} reload'"
+        return f"{settings} have changes that are not in effect ({', '.join(changed)}); {remedy}"
+
+    async def _read(self) -> LoadedSettings:
+        loaded = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True, limiter=self._thread)
+        return loaded if isinstance(loaded, LoadedSettings) else LoadedSettings(loaded, accept_alone)
+
+    def _live_changes(self, fresh: AgentConfig) -> list[str]:
+        return [key for key in changed_keys(self._agent.config, fresh) if key in RELOADED]
 
     def _accept(self, fresh: AgentConfig) -> None:
         self._agent.apply_settings(fresh)

@@ -24,7 +24,7 @@ NO_BALANCER = HealthLine(Severity.UNKNOWN, "the cluster has no gossip-lb load ba
     "gossip status",
     "gossip status --format json",
     exit_codes={
-        0: "The first line says OK or WARNING: requests succeed.",
+        0: "The first line says OK or WARNING. A 4xx response does not count as a failure.",
         CLIENTS_AFFECTED: "The first line says CRITICAL or UNKNOWN: requests fail, or may fail.",
     },
 )
@@ -37,7 +37,7 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
     The command asks all load balancers, and shows the worst report. For every server's details, run
     'gossip-lb status' on a load balancer.
     """
-    from gossip.cli.tui.traffic import query_balancers, query_traffic
+    from gossip.cli.tui.traffic import query_balancers, query_notes, query_traffic
 
     unsupported = "does not support 'status': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="reading the status", unsupported=unsupported) as client:
@@ -45,14 +45,15 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
         host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
         stats = client.stats()
+        notes = query_notes(client)
     faults = [*stats.get("network", {}).values(), *stats.get("keyring", {}).values()]
     if rejection := stats.get("reload", {}).get("rejected"):
         faults.append(f"{RELOAD_REJECTED}: {rejection}")
     lines = _with_own_faults(lines or (NO_BALANCER,), faults)
     if output_format == "json":
-        show_json(_as_json(cluster, source, lines, host))
+        show_json(_as_json(cluster, source, lines, host) | {"notes": notes})
     else:
-        click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host))))
+        click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host, notes))))
     return CLIENTS_AFFECTED if lines[0].severity in (Severity.CRITICAL, Severity.UNKNOWN) else DONE
 
 
@@ -64,13 +65,18 @@ def _with_own_faults(lines: Sequence[HealthLine], faults: Iterable[str]) -> tupl
 
 
 def _as_text(
-    cluster: Overview, source: str, lines: Sequence[HealthLine], host: Sequence[HealthLine]
+    cluster: Overview,
+    source: str,
+    lines: Sequence[HealthLine],
+    host: Sequence[HealthLine],
+    notes: Sequence[str],
 ) -> Iterable[str]:
     from gossip.cli.hold_format import hold_texts
 
     yield from (f"{severity.upper()}: {text}" for severity, text in lines)
     if source:
         yield f"according to {source}"
+    yield from (f"note: {text}" for text in notes)
     holds = (hold_texts(hold, cluster.now) for hold in cluster.holds)
     sections = {
         f"this host ({cluster.observer})": [line.text for line in host],

@@ -65,6 +65,14 @@ def query_traffic(client: Client, cluster: Overview, timeout: float) -> TrafficR
     return worst_report(alive, query_balancers(client, HEALTH, alive, timeout))
 
 
+def query_notes(client: Client) -> tuple[str, ...]:
+    """Return the agent's notes. Call this last: an older agent rejects the command, and disconnects."""
+    try:
+        return client.notes()
+    except CommandRefusedError:
+        return ()
+
+
 def worst_report(balancers: Collection[str], responses: dict[str, list[HealthLine]]) -> TrafficReport:
     """Return the response with the worst line, and name the `balancers` that have not responded."""
     reports = {name: responses[name] for name in balancers if responses.get(name)}

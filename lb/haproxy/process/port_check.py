@@ -5,6 +5,9 @@ pauses the old listeners for two seconds while HAProxy tries to bind, which is a
 
 Only *new* addresses are tested, because HAProxy itself holds the existing addresses. Each test bind applies
 the options of the ``bind`` line that affect whether binding succeeds.
+
+Binding also succeeds next to a second HAProxy, because both set ``SO_REUSEPORT``. The kernel then splits the
+connections between them. `find_shared` detects that case.
 """
 
 import errno
@@ -14,8 +17,10 @@ from itertools import pairwise
 from pathlib import Path
 
 from gossip.errors import os_reason
+from gossip.run.process_table import may_own_socket
+from gossip.system.tcp_listeners import all_listeners
 from lb.haproxy.config.bind import Listener, Variables, listeners
-from lb.haproxy.process.inspection import shares_network_namespace
+from lb.haproxy.process.inspection import running_master, shares_network_namespace
 from lb.policy.validation import WILDCARDS
 
 _FATAL = {errno.EADDRINUSE, errno.EADDRNOTAVAIL}
@@ -46,6 +51,41 @@ def find_unbindable(
         if reason := _test_bind(Listener(listener.host, 0) if is_shared else listener, options):
             return f"cannot listen on {listener}: {reason}"
     return ""
+
+
+def find_shared(running: bytes, variables: Variables | None, master: Path) -> str:
+    """Describe a listener of another process that takes connections from HAProxy, or return "".
+
+    `running` is the configuration of the HAProxy whose master socket is `master`. The result is also "" if
+    this process may not see which sockets that HAProxy has.
+    """
+    found = all_listeners()
+    for configured, options in listeners(running, variables).items():
+        if "interface" in options or "namespace" in options:
+            continue
+        inodes = [inode for host, port, inode in found if _includes(configured, Listener(str(host), port))]
+        # A busy worker has many descriptors, so they are read only if there is a second listener.
+        if len(inodes) > 1 and _has_other_owner(inodes, master):
+            return (
+                f"another process, such as a second HAProxy, also listens on port {configured.port}, and "
+                f"takes some of the clients; find that process with 'ss -ltnp sport = :{configured.port}', "
+                "and stop it"
+            )
+    return ""
+
+
+def _includes(configured: Listener, other: Listener) -> bool:
+    wildcard = WILDCARDS[":" in other.host]
+    return configured.port == other.port and configured.host in (other.host, wildcard)
+
+
+def _has_other_owner(inodes: list[str], master: Path) -> bool:
+    process = running_master(master)
+    if process is None or not shares_network_namespace(master):
+        return False
+    others = {inode for inode in inodes if not may_own_socket(process.pid, [inode])}
+    # An old worker may have closed its listener in the meantime.
+    return any(inode in others for _, _, inode in all_listeners())
 
 
 def _overlap(first: Listener, other: Listener) -> bool:

@@ -19,7 +19,7 @@ def test_a_finding_is_one_line():
 
 def test_summary_counts_findings_and_peers():
     assert doctor._summary(Diagnosis("n1", 2, 3), []) == (
-        "healthy: n1 examined 2 of 3 live peers; UDP, full datagrams and TCP get through"
+        "healthy: n1 examined 2 of 3 live peers; gossip's own UDP and TCP messages get through"
     )
     assert (
         doctor._summary(Diagnosis("n1", 2, 3, (FINDING,)), []) == "1 finding: n1 examined 2 of 3 live peers"

@@ -19,7 +19,7 @@ from gossip.settings import unsupported
 from tests.support.paths import ROOT
 
 PROOFS = tomllib.loads(Path(__file__).with_name("serf_compatibility.toml").read_text())
-OUR_COMMANDS = {Command.EXPLAIN, Command.DOCTOR, Command.OVERVIEW, Command.RELOAD}
+OUR_COMMANDS = {Command.EXPLAIN, Command.DOCTOR, Command.OVERVIEW, Command.RELOAD, Command.NOTES}
 
 
 class Row(NamedTuple):

@@ -55,6 +55,6 @@ def test_seed_without_addresses_points_to_the_network_alias():
 
 def test_findings_about_rejected_agents_name_the_cause_without_the_remedy():
     assert failed_join("a", "lb", "refused").seen == "a is alone, and cannot join its seed lb: refused"
-    assert key_mismatch("a", "b").seen == "a rejects b: the encryption key differs"
+    assert key_mismatch("a", "b").seen == "a rejects b: the encryption key or the label differs"
     conflict = name_conflict("b", Address("10.0.0.1", 1), Address("10.0.0.2", 1))
     assert conflict.seen == "two agents use the name b: 10.0.0.1:1 and 10.0.0.2:1"

@@ -312,3 +312,22 @@ def test_a_pending_retry_outlasts_a_reload_and_is_forgotten_with_its_server():
         rates.observe(WorkerView(WorkerIdentity(pid, 0), 5.0, servers))
         pending.append(rates.may_retry(name, 6.0))
     assert pending == [False, True, True, False]
+
+
+@pytest.mark.parametrize(("lost", "failing"), [(3, {A, B}), (2, set())])
+def test_server_that_gets_only_the_retries_of_failed_requests_is_failing_too(lost, failing):
+    retried = server(0, started=6, redispatched=6, faults=6)
+    last = view(1, (0, 0, lost))
+    rates = observed(view(0, ZERO), replace(last, servers={**last.servers, B: retried}))
+    assert rates.failing((A, B), 1) == failing
+
+
+def test_only_a_recent_5xx_of_the_server_itself_counts_as_sent():
+    rates = observed(view(0, ZERO), view(1, (1, 1, 1), a=(1, 1, 0), b=(0, 0, 1)))
+    assert [rates.has_sent_5xx(*each) for each in ((A, 1), (B, 1), (A, 1 + WINDOW))] == [True, False, False]
+
+
+def test_3xx_and_4xx_are_counted_apart():
+    counted = replace(server(6, started=6, declined=5), client_errors=2)
+    rates = observed(view(0, ZERO), replace(view(1, ZERO), servers={A: counted}))
+    assert rates.total(A) == Responses(6, client_errors=2, redirects=3)

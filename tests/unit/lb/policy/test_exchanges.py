@@ -199,7 +199,7 @@ def test_server_that_satisfies_all_clients_has_no_failure(polls, past):
     for steps in polls:
         replay.poll(*steps)
     for counted in map(replay.rates.total, (A, "web")):
-        assert counted == Responses(counted.total, client_errors=counted.client_errors)
+        assert (counted.errors, counted.retried, counted.abandoned) == (0, 0, 0)
 
 
 @given(mixed_polls(has_failed), pasts)

@@ -1,0 +1,123 @@
+"""Words the status's notes: likely causes of an incident, each with its remedy. No I/O.
+
+A note changes no severity, exit code or readiness, because a healthy site can have the same facts. Any client
+can cause 4xx, and two load balancers may differ on purpose. `lb.status.reporter` gathers the facts when a
+command asks.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from gossip.text.phrases import counted
+from lb.haproxy.config.proxy import CheckRequest, Proxy
+from lb.policy.plan import Server
+from lb.policy.view import Check, CheckState
+from lb.status.backends import BackendHealth, named
+from lb.status.model import NoteKind, NoteRow
+
+MAX_NOTES = 20
+MIN_REQUESTS = 10
+"""Fewer requests say nothing about the application."""
+NEARLY_ALL = 0.95
+_READ_LOG = "read the application's log"
+_HANGING = (
+    "unless these are long polls, the application hangs, or the network drops large packets; "
+    "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
+)
+_CLOSING = (
+    "connections to the servers fail or close without a response; "
+    f"the application expects TLS or another protocol, or its workers crash; {_READ_LOG}"
+)
+_INVALID = "responses are invalid, incomplete or too late; search HAProxy's log for 'request failed'"
+_CHECK_REMEDIES = {
+    "SOCKERR": "check this host's routes, outbound firewall and file descriptor limit",
+    "L6RSP": "check that the application serves TLS on that port, with a certificate that HAProxy trusts",
+    "L6TOUT": "check that the application serves TLS on that port, and is not overloaded",
+    "L7RSP": f"the application may expect TLS or another protocol on that port: {_READ_LOG}",
+    "L7TOUT": f"the application is hung or overloaded, or waits for a dependency: {_READ_LOG}",
+}
+
+
+def traffic_notes(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[NoteRow]:
+    """Yield notes on what clients receive. `unrouted` is the number of recent requests without a route."""
+    for backend in backends:
+        if cause := _failure_cause(backend):
+            yield NoteRow(NoteKind.FAILED_REQUESTS, f"{backend.name}: {cause}", backend.name)
+    # A scanner causes all of these notes on a healthy site, so only the most frequent case is shown.
+    if counts := dict(_without_page(backends, unrouted)):
+        yield max(counts, key=counts.__getitem__)
+
+
+def _failure_cause(backend: BackendHealth) -> str:
+    """Return how the requests at servers in rotation fail, and where to look. Return "" if they succeed."""
+    sent = backend.from_servers
+    is_failing = backend.is_failing or bool(backend.failing)
+    is_unexplained = is_failing and not backend.down  # a server that is down has its own note
+    has_responses = sent.total > sent.errors or backend.sends_5xx
+    is_hanging = backend.waiting >= MIN_REQUESTS and not has_responses
+    rules = (
+        (is_hanging, f"{backend.waiting} requests wait, and no response has arrived recently; {_HANGING}"),
+        (backend.excess_delay, "requests queue; add servers or workers, or find out what has become slow"),
+        (is_failing and backend.sends_5xx, f"the application itself responds with 5xx; {_READ_LOG}"),
+        (is_unexplained and sent.abandoned > sent.errors, f"clients give up waiting; {_HANGING}"),
+        (is_unexplained and sent.retried > sent.errors, _CLOSING),
+        (is_unexplained and sent.errors, _INVALID),
+    )
+    return next((text for applies, text in rules if applies), "")
+
+
+def _without_page(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[tuple[NoteRow, int]]:
+    """Yield a note on each way in which clients get neither a page nor an error, with its requests."""
+    if unrouted:
+        total = unrouted + sum(backend.recent.total for backend in backends if backend.recent)
+        text = f"{unrouted} of {counted(total, 'recent request')} got 404: no route has their host and path"
+        yield NoteRow(NoteKind.UNROUTED, text), unrouted
+    for backend in backends:
+        name, sent = backend.name, backend.from_servers
+        threshold = max(MIN_REQUESTS, NEARLY_ALL * sent.total)
+        if sent.client_errors >= threshold:
+            text = f"{name} sends almost only 4xx; check its log and its allowed hosts"
+            yield NoteRow(NoteKind.CLIENT_ERRORS, text, name), sent.client_errors
+        if sent.redirects >= threshold:
+            text = f"{name} sends almost only 3xx; if redirects loop, check its HTTPS setup"
+            yield NoteRow(NoteKind.REDIRECTS, text, name), sent.redirects
+
+
+def check_notes(failed: Sequence[tuple[Server, Check]], proxies: Mapping[str, Proxy]) -> Iterator[NoteRow]:
+    """Yield one note for all servers of a backend whose health checks have `failed` in the same way."""
+    groups: dict[object, list[tuple[Server, Check]]] = defaultdict(list)
+    for server, check in failed:
+        groups[server.backend, check.state, check.code, check.http_status].append((server, check))
+    for group in groups.values():
+        server, check = group[0]
+        members = named(sorted({each.member for each, _ in group}))
+        if check.cannot_connect:
+            kind, text = NoteKind.CONNECTION, _connection_failure(server, check)
+        else:
+            request = proxies[server.backend].check_request if server.backend in proxies else None
+            kind, text = NoteKind.HEALTH_CHECK, _check_failure(check, request or CheckRequest())
+        yield NoteRow(kind, f"{server.backend} on {members}: {text}", server.backend)
+
+
+def _connection_failure(server: Server, check: Check) -> str:
+    if check.state is CheckState.REFUSED:
+        cause = f"the host responds, but nothing accepts connections at {server.address}"
+        remedy = "start the application"
+    else:
+        cause = f"HAProxy cannot connect to {server.address}"
+        remedy = "check the host and its firewall"
+    return f"{cause}; {remedy}, or run 'gossip doctor' on {server.member}"
+
+
+def _check_failure(check: Check, request: CheckRequest) -> str:
+    status = check.http_status
+    if check.code != "L7STS" or status is None:
+        return f"the health check fails: {check.reason}; {_CHECK_REMEDIES.get(check.code, _READ_LOG)}"
+    path = request.path.partition("?")[0]  # a query may contain a token
+    result = f"the health check {request.method} {path} gets status {status}"
+    if status in (400, 421):
+        host = f"for the Host {request.host}" if request.host else "without a Host header"
+        return f"{result} {host}; allow that in the application, or give the health check an allowed Host"
+    if status >= 500:
+        return f"{result}; the application or a dependency, such as its database, fails: {_READ_LOG}"
+    return f"{result}; give the health check a path that responds with 200 and needs no login"

@@ -1,0 +1,13 @@
+"""A response with notes fits its limit, and no release takes notes for health or health for notes."""
+
+from gossip.drain.health_query import MAX_RESPONSE_BYTES, HostNotes, decode_health, decode_notes, encode_notes
+
+
+def test_a_note_stays_one_line_and_a_long_note_is_left_out():
+    response = encode_notes(HostNotes([80], ["x" * MAX_RESPONSE_BYTES, "a\ncritical b"]))
+    assert decode_notes(response) == ([80], ["a critical b"])
+    assert decode_health(response) == []
+
+
+def test_other_lines_are_skipped():
+    assert decode_notes(b"warning web: gets no requests\nport x\n\xff") == ([], [])

@@ -1,0 +1,89 @@
+"""Each note follows from its facts, and ordinary traffic has none."""
+
+import pytest
+from msgspec import json
+from msgspec.structs import replace
+
+from lb.decision_log import waits_and_remedies
+from lb.haproxy.config.parsed_config import parse_config
+from lb.policy.decision import PolicyPhase, PolicyState
+from lb.policy.error_rate import ErrorRates
+from lb.policy.health import Health
+from lb.policy.plan import Server
+from lb.policy.view import Check, CheckState, Responses, WorkerView
+from lb.status.backends import BackendJudge
+from lb.status.notes import check_notes, traffic_notes
+from lb.status.peer_routing import routing_notes, summarize_routing
+
+[WEB] = BackendJudge(ErrorRates()).health(["web"], WorkerView(), set(), 0)
+FAILING = {"is_failing": True}
+
+
+@pytest.mark.parametrize(
+    ("sent", "facts", "unrouted", "expected"),
+    [
+        (Responses(100, 1, 1, 1, client_errors=94), {"sends_5xx": True, "waiting": 50}, 0, None),
+        (Responses(9, client_errors=9), {}, 0, None),
+        (Responses(100, client_errors=95), {}, 94, "only 4xx"),
+        (Responses(100, client_errors=95), {}, 96, "96 of 196 recent requests got 404"),
+        (Responses(10, redirects=10), {}, 0, "only 3xx"),
+        (Responses(), {"waiting": 9}, 0, None),
+        (Responses(5, 5), {"waiting": 10}, 0, "10 requests wait"),
+        (Responses(5), {"waiting": 10, "excess_delay": 3}, 0, "requests queue"),
+        (Responses(5, 5), FAILING | {"sends_5xx": True, "waiting": 10}, 0, "itself responds with 5xx"),
+        (Responses(abandoned=20), FAILING, 0, "give up"),
+        (Responses(5, 5, retried=15), FAILING, 0, "expects TLS"),
+        (Responses(5, 5, retried=15), FAILING | {"down": 1}, 0, None),
+        (Responses(5, 5), {"failing": ("a",)}, 0, "invalid"),
+    ],
+)
+def test_traffic_has_at_most_the_expected_note(sent, facts, unrouted, expected):
+    notes = traffic_notes([replace(WEB, recent=sent, from_servers=sent, **facts)], unrouted)
+    assert [str(expected) in note.text for note in notes] == ([True] if expected else [])
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "status", "expected"),
+    [
+        (CheckState.REFUSED, "L4CON", None, "nothing accepts connections at 10.0.0.1:80"),
+        (CheckState.UNREACHABLE, "L4TOUT", None, "firewall"),
+        (CheckState.FAILED, "SOCKERR", None, "routes"),
+        (CheckState.FAILED, "L7RSP", None, "TLS"),
+        (CheckState.FAILED, "NEW", None, "log"),
+        (CheckState.FAILED, "L7STS", 400, "GET /up gets status 400 for the Host a.example"),
+        (CheckState.FAILED, "L7STS", 404, "a path that responds with 200"),
+        (CheckState.FAILED, "L7STS", 500, "database"),
+    ],
+)
+def test_servers_that_fail_alike_share_a_note(state, code, status, expected):
+    config = parse_config(b"backend web\n option httpchk GET /up?token=secret HTTP/1.1 a.example\n")
+    check = Check(state, code=code, http_status=status)
+    failed = [(Server(name, name, "web", "10.0.0.1", 80, 1, 1), check) for name in "ab"]
+    [note] = check_notes(failed, config.proxies)
+    assert note.text.startswith("web on a and b: ")
+    assert expected in note.text
+
+
+def routing(routes: dict[str, str], password: str = ""):
+    rules = f" acl lb.password var(x) {password}\n http-request auth unless lb.password\n" if password else ""
+    return summarize_routing(routes, parse_config(f"backend web\n{rules}".encode()).proxies)
+
+
+def test_summary_depends_neither_on_a_password_nor_on_the_order_of_routes():
+    assert routing({"a": "web", "b": "web"}, "one") == routing({"b": "web", "a": "web"}, "two")
+
+
+def test_only_peers_with_another_summary_get_a_note():
+    own = routing({"a": "web"}, "one")
+    peers = {"same": own, "open": routing({"a": "web"}), "other": routing({"b": "web"}, "one"), "own": None}
+    responses = {name: json.encode(each) for name, each in peers.items()} | {"old": b"ok web: healthy\n"}
+    assert [note.text.partition(":")[0] for note in routing_notes(own, responses)] == [
+        "open has different password-protected paths",
+        "other has different routes",
+    ]
+
+
+def test_network_is_not_blamed_if_all_hosts_refuse_connections():
+    state = PolicyState(PolicyPhase.HELD, "minority")
+    assert "network" in waits_and_remedies(state, [Health.REFUSED, Health.DOWN])[1]
+    assert "network" not in waits_and_remedies(state, [Health.REFUSED])[1]
