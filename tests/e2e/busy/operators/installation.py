@@ -6,11 +6,11 @@ import os
 import re
 import signal
 import tomllib
+from functools import partial
 
 from tests.e2e.busy import application
 from tests.e2e.busy.changes import reloading, write_certificate
 from tests.e2e.busy.operators.clients import Client
-from tests.e2e.busy.operators.rows import PEERS, Pin
 from tests.e2e.busy.trial import HTTPS
 from tests.e2e.departures.grid import haproxy_folder
 from tests.e2e.departures.trial import LEAVE_TIMEOUT
@@ -36,6 +36,7 @@ backend web
     balance roundrobin
     default-server weight 100
 """
+PEERS = "    localpeer lb\npeers local\n    peer lb {address}:10000"
 GENERATED = '[lb.haproxy]\ntimeout_http_keep_alive = "10m"\ntimeout_client = "10m"\n'
 WARM = 65
 """Percent of its weight from which a server in slow start counts as being in rotation."""
@@ -82,6 +83,14 @@ class Installation:
             self.start_application(host)
             host.start_daemon()
         self.wait_until_in_rotation(*hosts)
+        self.wait_until_applied()
+
+    def wait_until_applied(self):
+        """Wait until the worker runs haproxy.cfg. On HAProxy 2.6, a new server has no cookie before that."""
+        digest = partial(re.search, r"setenv \w+ (\w{64})")
+        self._wait(
+            lambda: digest(self.balancer.config.read_text())[1] in self.balancer.ask_haproxy("show env")
+        )
 
     def start_application(self, host):
         host.serve(*application.command(host.address, *self._ports[host]))
@@ -114,7 +123,7 @@ class Installation:
 
     def wait_for_stick_table(self):
         """Wait for the end of the worker's first synchronization. Before that, it hands over no table."""
-        if Pin.TABLE in self.row.pin:
+        if self.row.mentions("peers"):
             self._wait(
                 lambda: re.search(r"id=local .*flags=0x\w*[37bf]\b", self.balancer.ask_haproxy("show peers"))
             )
@@ -153,7 +162,7 @@ class Installation:
 
     def _fill(self, text):
         values = {
-            "{peers}": "\n".join(PEERS) if Pin.TABLE in self.row.pin else "",
+            "{peers}": PEERS if self.row.mentions("peers") else "",
             "{bind_options}": self.row.bind_options,
             "{static}": f"{self.static.address}:{APPLICATION_PORT}",
         }

@@ -46,7 +46,6 @@ BACKEND_LINES = {
 """Lines that are tried in the setting ``lines``, and in a user-managed haproxy.cfg."""
 CLIENT_CERTIFICATES = "verify required ca-file {folder}/ca.pem"
 STICK_TABLE = "stick-table type ip size 10k expire 1h peers local\nstick on src"
-PEERS = ["localpeer lb", "peers local", "peer lb {address}:10000"]
 
 
 def backend_settings(lines="", more=""):
@@ -62,12 +61,7 @@ USUAL_ROWS = {
         '[lb]\nmode = "reload"\n' + backend_settings(CONSISTENT, 'sticky_cookie = "server"'),
         pin=Pin.COOKIE | Pin.CONSISTENT_HASH,
     ),
-    "stick-table": Row(
-        backend_settings(STICK_TABLE)
-        + f"[lb.haproxy]\nglobal_lines = {json.dumps(PEERS)}\n"
-        + 'defaults_lines = ["no option idle-close-on-response"]',
-        pin=Pin.TABLE,
-    ),
+    "stick-table": Row(backend_settings(STICK_TABLE.replace(" peers local", "")), pin=Pin.TABLE),
     "client-certificates": Row(bind_options=CLIENT_CERTIFICATES),
     "own-expiring-cookie": Row(own_lines=f"{INSERT} maxidle 30m maxlife 8h", pin=Pin.COOKIE),
     "own-prefixed-cookie": Row(own_lines="cookie session prefix nocache", pin=Pin.COOKIE),
@@ -88,6 +82,7 @@ EXAMPLE_VALUES = {
     "/etc/ssl/site.pem": "{folder}/certificates/shop.pem",
     '":80"': f'"{{address}}:{HTTP_PORT}"',
     '":443 ': f'"{{address}}:{HTTPS_PORT} ',
+    "maxconn 20000": "maxconn 400",  # within any limit of file descriptors
     "[lb.backend.api]": "[lb.backend.web]",
 }
 """What a reader would replace in a snippet."""

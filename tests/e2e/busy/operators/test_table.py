@@ -66,8 +66,11 @@ def install(site, case, release=None):
 
 
 def documented_limits(row, event):
-    """An old worker can avoid a server that has left only by ignoring the hash."""
-    return {"moved"} if event is Event.RELOAD_AND_LEAVE and Pin.CONSISTENT_HASH in row.pin else set()
+    """Return the faults that "Reloads" in docs/reference/failures.md admits."""
+    ignores_hash = event is Event.RELOAD_AND_LEAVE and Pin.CONSISTENT_HASH in row.pin
+    has_unsaved_table = Pin.TABLE in row.pin and not row.mentions("peers")
+    loses_table = has_unsaved_table and event.startswith(Event.RELOAD)
+    return {"moved"} if ignores_hash or loses_table else set()
 
 
 def test_each_effect_belongs_to_a_snippet():

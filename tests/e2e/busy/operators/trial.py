@@ -81,7 +81,7 @@ class Trial:
         self._installation.wait_for_stick_table()
         earlier_servers = self._installation.servers_of(*self._hosts)
         before = responses_of(clients)
-        self._cause(event)
+        self._cause(event, clients)
         if self._row.pin:
             time.sleep(THINK_TIME)
         random.Random(0).shuffle(clients)  # otherwise round robin could look like affinity
@@ -91,7 +91,7 @@ class Trial:
         after += responses_of(clients).items()
         return self._judge(before, after, earlier_servers)
 
-    def _cause(self, event):
+    def _cause(self, event, clients):
         installation = self._installation
         if event.startswith(Event.RELOAD):
             installation.reload()
@@ -100,7 +100,7 @@ class Trial:
                 installation.join(self._large)
                 self._hosts.add(self._large)
             case Event.RENEWAL:
-                self._renew()
+                self._renew(clients)
             case Event.LEAVE:
                 self._leave(self._large)
             case Event.RELOAD_AND_LEAVE:
@@ -115,7 +115,7 @@ class Trial:
         eventually(lambda: f" {host.address}:" not in balancer.config.read_text(), what=balancer.status)
         self._hosts.remove(host)
 
-    def _renew(self):
+    def _renew(self, clients):
         installation = self._installation
         verifies_servers = self._row.mentions("ca-file")
         if not (verifies_servers or self._row.bind_options):
@@ -127,6 +127,8 @@ class Trial:
             renew_certificate(installation.balancer, installation.tls)
         installation.issue_internal_certificate()
         if verifies_servers:
+            for client in clients:
+                client.close()  # the manual says to wait until the old worker's connections have timed out
             for host in self._hosts:
                 installation.crash(host)
                 installation.start_application(host)
