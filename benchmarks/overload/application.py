@@ -67,7 +67,8 @@ class Application:
         if len(queue) >= self.host.max_queue:
             return now, Outcome.ERROR
         start = max(now, self._free_at[0])
-        end = start + self.host.service_time * request.size
+        slowdown = self.host.slowdown if self.host.begins <= start < self.host.ends else 1.0
+        end = start + self.host.service_time * slowdown * request.size
         queue.append(start)
         heapreplace(self._free_at, end)
         return end, Outcome.ERROR if request.is_broken else Outcome.SUCCESS

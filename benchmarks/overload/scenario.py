@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 DURATION = 600.0
+SLOW_PAGE_SIZE = 20
 MIN_LOAD, MAX_LOAD = 0.1, 1.2
 
 
@@ -40,6 +41,7 @@ class Host(Struct, frozen=True, kw_only=True):
     max_queue: float = inf  # further requests get a 503
     fault: Fault = Fault.NONE
     share: float = 1.0  # of the requests that the fault affects
+    slowdown: float = 1.0  # the factor on `service_time` from `begins` until `ends`
     begins: float = 0.0
     ends: float = inf
     warm_after: int = 200  # requests, for `Fault.COLD`
@@ -57,6 +59,7 @@ class Scenario(Struct, frozen=True, kw_only=True):
     shared_errors: float = 0.0  # the share of the requests that fail on any server
     bad_client: float = 0.0  # the share of the requests that one client sends to a broken URL
     long_polls: float = 0.0  # the share of the requests that wait by design, without a worker
+    slow_pages: float = 0.0  # the share of the requests that need `SLOW_PAGE_SIZE` times the work
 
     @property
     def capacity(self) -> float:

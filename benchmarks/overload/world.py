@@ -8,7 +8,7 @@ from random import Random
 
 from benchmarks.overload.application import Request
 from benchmarks.overload.proxy import BACKEND, Proxy
-from benchmarks.overload.scenario import Balance, Scenario
+from benchmarks.overload.scenario import SLOW_PAGE_SIZE, Balance, Scenario
 from lb.policy.error_rate import ErrorRates
 from lb.policy.plan import PlanConfig, Registration
 from lb.policy.reconciler import Reconciler
@@ -119,4 +119,7 @@ def _generate_requests(scenario: Scenario) -> Iterator[Request]:
             client = -1 if is_bad_client else int(CLIENTS * (now / SESSION_TIME + random()))
             is_broken = is_bad_client or random() < scenario.shared_errors
             is_idempotent, is_long_poll = random() < IDEMPOTENT_SHARE, random() < scenario.long_polls
-            yield Request(now, client, is_idempotent, is_broken, is_long_poll, 0.5 + random(), random())
+            size, luck = 0.5 + random(), random()
+            if luck < scenario.slow_pages:
+                size *= SLOW_PAGE_SIZE
+            yield Request(now, client, is_idempotent, is_broken, is_long_poll, size, luck)

@@ -30,7 +30,7 @@ EXPLANATIONS = {
     ),
     Cause.EJECTED: Explanation(
         "because it was ejected for failing requests",
-        "it was ejected, because it fails more requests than the other servers",
+        "it was ejected, because it fails more requests than the other servers, or is far slower",
         "check its application; it is tried again within a minute",
     ),
     Cause.GONE: Explanation(

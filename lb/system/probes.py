@@ -2,6 +2,7 @@
 
 import errno
 from collections.abc import Iterable
+from enum import Enum, auto
 from itertools import islice
 from socket import AF_INET, AF_INET6
 
@@ -21,6 +22,21 @@ _HOST_UNREACHABLE = (errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ETIMEDOUT)
 
 SocketAddress = tuple[str, int]
 """IP address and port."""
+
+
+class Reaction(Enum):
+    """What a host's kernel does with a connection."""
+
+    ACCEPTED = auto()
+    REJECTED = auto()  # or the error may be local
+    NONE = auto()
+
+
+async def find_reactions(addresses: Iterable[SocketAddress]) -> dict[SocketAddress, Reaction]:
+    """Connect to each of `addresses`, and return its reaction."""
+    by_error = {None: Reaction.ACCEPTED} | dict.fromkeys(_HOST_UNREACHABLE, Reaction.NONE)
+    errors = await _probe_all(addresses, ACCEPT_TIMEOUT)
+    return {address: by_error.get(error, Reaction.REJECTED) for address, error in errors.items()}
 
 
 async def find_accepting(

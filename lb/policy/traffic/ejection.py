@@ -5,16 +5,18 @@ fast errors shed load that its peers may be unable to carry. The server therefor
 queue on the peers, or the peers fail in its place. The experiment is repeated after `SPARE_BACKOFF`, once the
 queues have emptied. An ejection that helps ends after `BACKOFF`, to see whether the server works again.
 
-`lb.policy.traffic.evidence` finds the failing servers. `Kept` lists the reasons not to eject one.
+`lb.policy.traffic.evidence` finds the failing servers, and `lb.policy.traffic.backlogs` the slow servers.
+`Kept` lists the reasons not to eject such a server.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from math import inf
 from operator import attrgetter
 
 from gossip.system.backoff import Backoff
 from lb.policy.snapshot import PolicySnapshot
+from lb.policy.traffic.backlogs import find_backlog, is_catching_up
 from lb.policy.traffic.evidence import SILENCE_TIME, WARM_UP_TIME, find_evidence, update_tallies
 from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity
@@ -40,6 +42,8 @@ MIN_PEER_RESPONSES = 20
 """With affinity, the average peer must have served this many requests since the server's last success."""
 WARM_RESPONSES = 10
 """A server is warm once it has served this many requests at times when it was not failing."""
+BACKLOG_REST = 0.25
+"""A slow server returns once no more than this share of its backlog is left."""
 MIN_WARMING = 0.1
 """A warm-up is repeated if it has lowered the failure rate by this much."""
 
@@ -56,6 +60,13 @@ class EjectionRound:
         self._now = now
         self._ejected = {each: each.experiment for each in backend.troubled if each.experiment}
         self._failing: dict[ServerRecord, Evidence] = {}
+        self._behind: dict[ServerRecord, Evidence] = {}  # the failing servers that have a backlog
+
+    @property
+    def backlogs(self) -> dict[ServerName, int]:
+        """The waiting requests of each server that has a backlog, or is ejected for a backlog."""
+        ejected = (each for each in self._ejected if each.change is Change.FALLS_BEHIND)
+        return {each.name: each.waiting for each in (*self._behind, *ejected)}
 
     def run(self) -> Iterator[Event]:
         """End and begin ejections."""
@@ -64,7 +75,10 @@ class EjectionRound:
                 update_tallies(record, self._backend, self._now)
             if self._now >= record.until and record.state is not State.EJECTED:
                 yield self._expire(record)
-        self._failing = find_evidence(self._backend, self._now)
+        self._behind = {
+            each: found for each in self._backend.troubled if (found := find_backlog(each, self._now))
+        }
+        self._failing = self._behind | find_evidence(self._backend, self._now)
         for record, experiment in list(self._ejected.items()):
             if change := self._reason_to_end(record, experiment):
                 yield self._end(record, experiment, change)
@@ -77,7 +91,7 @@ class EjectionRound:
         for record, evidence in sorted(self._failing.items(), key=lambda each: -each[1].own.failure_rate):
             if reason := self._reason_to_keep(record, evidence):
                 self.kept[record.name] = reason
-            elif record.latest.failed or evidence.change is Change.SERVES_NOTHING:
+            elif _fault_continues(record, evidence):
                 yield self._begin(record, evidence)
 
     def _expire(self, record: ServerRecord) -> Event:
@@ -98,11 +112,19 @@ class EjectionRound:
             return Kept.AFFINITY
         if record.state is State.SPARED:
             return _SPARED_FOR[record.change]
-        if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
+        if self._is_needed(evidence):
             return Kept.NEEDED
         if _count_hosts([record, *self._ejected]) > self._max_hosts:
             return Kept.LIMIT
         return None if self._peers_have_room(evidence) else Kept.OVERLOAD
+
+    def _is_needed(self, evidence: Evidence) -> bool:
+        """Return whether too little of the backend would remain after another ejection."""
+        if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
+            return True
+        # In an overloaded backend, small canaries may be the only servers without a backlog.
+        others = (each for each in self._serving if each not in self._behind)
+        return evidence.change is Change.FALLS_BEHIND and _weight(self._behind) > _weight(others)
 
     def _peers_have_room(self, evidence: Evidence) -> bool:
         """Return whether the peers have had no queues for long enough to risk an ejection."""
@@ -144,11 +166,14 @@ class EjectionRound:
             (len(self._serving) < self._decisions.min_servers, Change.NEEDED),
             (experiment.extra_failures > MAX_EXTRA_FAILURES, Change.SHARED),
             (self._peer_delay > MAX_DELAY, Change.OVERLOAD),
-            (was_silent and record.has_served, Change.RESPONDS),
         )
         for applies, change in rules:
             if applies:
                 return change
+        if _is_working_off(record, experiment.evidence) and self._now < experiment.began + BACKOFF.maximum:
+            return None
+        if was_silent and record.has_served:
+            return Change.RESPONDS
         if self._now < record.until:
             return None
         return Change.WARM_UP if _may_be_cold(record, experiment.evidence) else Change.RETRY
@@ -195,6 +220,24 @@ class EjectionRound:
         working = [each for each in self._serving if each not in self._failing]
         values = sorted(map(measure, working or self._serving), reverse=True)
         return values[int(IGNORED_PEERS * len(values))] if values else -inf
+
+
+def _fault_continues(record: ServerRecord, evidence: Evidence) -> bool:
+    """Return whether the latest poll has added to the `evidence`."""
+    if evidence.change is Change.FALLS_BEHIND:
+        return not is_catching_up(record)
+    return record.latest.failed > 0 or evidence.change is Change.SERVES_NOTHING
+
+
+def _is_working_off(record: ServerRecord, evidence: Evidence) -> bool:
+    """Return whether an ejected server responds, but new requests would still queue behind its backlog."""
+    if evidence.change is Change.FAILS or record.history.served == record.history.served_at_ejection:
+        return False
+    return record.waiting > BACKLOG_REST * evidence.own.failed
+
+
+def _weight(records: Iterable[ServerRecord]) -> int:
+    return sum(each.view.weight for each in records)
 
 
 def _count_hosts(records: list[ServerRecord]) -> int:

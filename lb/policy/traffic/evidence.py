@@ -9,9 +9,8 @@ An application that hangs fails no attempt until a timeout expires. A second tal
 server has requests and serves none. If they pile up only on that server, they count as failed.
 """
 
-from statistics import median_low
-
 from gossip.drain.comparison import DEFAULT_CONFIDENCE, Attempts, Confidence, is_clearly_worse
+from lb.policy.traffic.backlogs import piled_up
 from lb.policy.traffic.roster import Backend
 from lb.policy.traffic.states import Change, Evidence, ServerRecord, State, Tally
 
@@ -25,8 +24,6 @@ SILENCE_TIME, PROBATION_SILENCE_TIME = 5.0, 1.0
 """Seconds without a good response after which the waiting requests may count as failed."""
 WARM_UP_TIME = 20.0
 """Seconds of traffic that a new server may need before it serves well."""
-PILE_UP_FACTOR = 4
-"""A silent server must have this many times the waiting requests of its peers, as long polls wait on all."""
 
 
 def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
@@ -56,10 +53,10 @@ def update_tallies(record: ServerRecord, backend: Backend, now: float) -> None:
 def find_evidence(backend: Backend, now: float) -> dict[ServerRecord, Evidence]:
     """Return the serving servers that are clearly worse than their peers."""
     found = {}
-    piled_up = _piled_up(backend, now)
+    silent = piled_up(backend, [record for record in backend.troubled if _is_silent(record, now)])
     for record in backend.troubled:
         history = record.history
-        if history.silence and record in piled_up:
+        if history.silence and record in silent:
             change, tally, waiting = (
                 Change.SERVES_NOTHING,
                 history.silence,
@@ -83,15 +80,6 @@ def _is_convincing(evidence: Evidence, state: State, now: float) -> bool:
     if now < evidence.since + MIN_FAILING_TIME:
         return False
     return is_clearly_worse(evidence.own, evidence.peers, confidence=CONFIDENCE)
-
-
-def _piled_up(backend: Backend, now: float) -> set[ServerRecord]:
-    """Return the servers that have long served nothing, and have far more waiting requests than most."""
-    silent = [record for record in backend.troubled if _is_silent(record, now)]
-    if not silent:
-        return set()
-    per_weight = median_low(each.waiting / max(each.view.weight, 1) for each in backend.serving())
-    return {each for each in silent if each.waiting > PILE_UP_FACTOR * per_weight * each.view.weight}
 
 
 def _is_silent(record: ServerRecord, now: float) -> bool:

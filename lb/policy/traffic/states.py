@@ -46,6 +46,7 @@ class Change(StrEnum):
     ENTERS = "it is in rotation"
     FAILS = "it fails more requests than the other servers"
     SERVES_NOTHING = "it responds to no request, unlike the other servers"
+    FALLS_BEHIND = "it is too slow for its requests, unlike the other servers"
     RETRY = "it is tried again"
     WARM_UP = "it is new, and may need requests to warm up"
     NEEDED = "the backend has too few other servers"
@@ -58,7 +59,7 @@ class Change(StrEnum):
 
 
 _OVERRIDES = {Change.SUPERSEDED: State.OUT, Change.HANGS: State.HUNG}
-_EJECTIONS = {Change.FAILS: State.EJECTED, Change.SERVES_NOTHING: State.EJECTED}
+_EJECTIONS = dict.fromkeys((Change.FAILS, Change.SERVES_NOTHING, Change.FALLS_BEHIND), State.EJECTED)
 TRANSITIONS = {
     State.OUT: {Change.ENTERS: State.SERVING, **_OVERRIDES},
     State.SERVING: {**_EJECTIONS, **_OVERRIDES},
@@ -91,6 +92,15 @@ class Tally(Struct, frozen=True, gc=False):
     def plus(self, own: Attempts, peers: Attempts) -> "Tally":
         """Return the tally with further attempts."""
         return Tally(self.since, self.own + own, self.peers + peers)
+
+
+class Pile(Struct, frozen=True, gc=False):
+    """The range of a server's waiting requests, and the attempts that have ended since the `lowest` point."""
+
+    tally: Tally
+    lowest: int
+    highest: int
+    at_response: int | None = None  # at the first good response after the pile has begun to grow
 
 
 class Evidence(Struct, frozen=True, gc=False):
@@ -153,6 +163,7 @@ class History:
     failures: Tally | None = None  # while it fails more attempts than its peers
     only_failures: Tally | None = None  # the part of `failures` since its last good response
     silence: Tally | None = None  # while it has waiting requests, and serves none
+    pile: Pile | None = None  # while it has far more waiting requests than its peers
     served_at_ejection: int | None = None  # `served` when it was last ejected
     overdue: int = 0  # requests from before its return that may still time out
     ejections: int = 0  # since it was last SERVING
@@ -162,7 +173,7 @@ class History:
 
     def drop_tallies(self) -> None:
         """Forget the evidence against the server."""
-        self.failures = self.only_failures = self.silence = None
+        self.failures = self.only_failures = self.silence = self.pile = None
 
 
 @dataclass(slots=True, eq=False)
@@ -217,6 +228,6 @@ class ServerRecord:
         """Whether any rule may apply to the server."""
         if self.state is not State.SERVING or self.view.check.has_timed_out:
             return True
-        if self.latest.failed or self.history.failures or self.history.silence:
+        if self.latest.failed or self.history.failures or self.history.silence or self.history.pile:
             return True
         return self.waiting > 0 and not self.has_served

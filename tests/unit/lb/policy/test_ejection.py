@@ -465,3 +465,40 @@ def test_ejection_begins_soon_and_lasts_only_while_it_helps(fault, then, count):
     assert site.run(5) == ("a" if then == "repaired" else "")
     if then == "repaired":
         assert site.run(3.2) == ""
+
+
+def fall_behind(site, seconds):
+    """Let the server a respond ever later, so that it serves a third of its requests."""
+    for _ in range(seconds * POLLS_PER_SECOND):
+        site.latency["a"] = site.latency.get("a", 0) + 2 / POLLS_PER_SECOND
+        site.run(1 / POLLS_PER_SECOND)
+    return site.ejected
+
+
+@pytest.mark.parametrize(("weight", "kept"), [(1, {}), (20, {"a": Kept.NEEDED})])
+def test_a_backlog_is_not_passed_on_to_a_canary(weight, kept):
+    site = Site(2)
+    site.show("a", site.views[ServerName("web", "a")], weight=weight)
+    assert fall_behind(site, 6) == ("" if kept else "a")
+    assert site.kept == kept
+
+
+def test_a_server_that_is_catching_up_is_not_ejected():
+    site = Site(2)
+    site.rules = {"web": BackendRules()}
+    fall_behind(site, 8)
+    assert site.kept == {"a": Kept.OFF}
+    site.latency = {}
+    site.run(1)
+    site.rules = {"web": BackendRules(may_eject=True)}
+    assert site.run(2) == ""
+
+
+def test_slow_uploads_that_one_server_has_received_together_are_no_backlog():
+    site = Site(2, rate=1000)
+    site.latency = {"a": 60}
+    site.run(0.2)
+    site.rate, site.latency = 10, {}
+    site.run(20)
+    assert site.changes == []
+    assert not site.judge.findings.backlogs

@@ -101,3 +101,42 @@ def test_a_server_that_its_own_sessions_overload_is_not_ejected():
 )
 def test_the_judge_does_no_harm_with(seed):
     assert gain(generate(seed)) > -MAX_LOSS
+
+
+def with_slow_host(load, hosts, workers=4, seconds=60, ends=1000, **options):
+    slow, peer = Host(workers=workers, slowdown=20, begins=5, ends=ends), Host(workers=workers)
+    return Scenario(
+        hosts=(slow, *[peer] * (hosts - 1)), loads=((seconds, load),), client_timeout=30, **options
+    )
+
+
+@pytest.mark.parametrize(("hosts", "workers"), [(2, 4), (2, 1), (10, 2)])
+def test_a_slow_host_fails_under_one_percent_and_returns_after_its_recovery(hosts, workers):
+    world = World(with_slow_host(0.3, hosts, workers, seconds=130, ends=60)).run()
+    assert world.failed(5, 60) < 1
+    assert Change.FALLS_BEHIND in changes(world)
+    assert not any(each.is_drained for each in world.proxy.servers.values())
+    assert not world.judge.findings.backlogs
+
+
+def test_a_slow_host_costs_no_more_at_a_load_that_its_peers_cannot_carry():
+    assert gain(with_slow_host(0.85, hosts=3, workers=2)) >= 0
+
+
+@pytest.mark.parametrize("balance", [Balance.ROUND_ROBIN, Balance.COOKIE, Balance.SOURCE])
+def test_a_backlog_is_reported_whether_or_not_its_server_is_ejected(balance):
+    world = World(with_slow_host(0.3, hosts=3, seconds=15, balance=balance)).run()
+    assert [name.server for name in world.judge.findings.backlogs] == ["web-1"]
+    assert bool(changes(world)) is (balance is Balance.ROUND_ROBIN)
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(site(Host(), 1.2, hosts=2, seconds=60), id="uniform overload"),
+        pytest.param(site(Host(), 0.3, hosts=2, slow_pages=0.05), id="one slow URL"),
+        pytest.param(site(Host(), 0.3, hosts=2, seconds=60, long_polls=0.5), id="long polls"),
+    ],
+)
+def test_no_server_is_ejected_as_slow_with(scenario):
+    assert changes(World(scenario).run()) == []

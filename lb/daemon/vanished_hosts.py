@@ -1,0 +1,59 @@
+"""Probes the hosts that `lb.policy.traffic.vanished` names, and closes the connections to vanished hosts."""
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+import trio
+
+from gossip.serf.node import SerfNode
+from lb.controller import Controller
+from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.api.observer import IDLE_INTERVAL
+from lb.policy.plan import Server
+from lb.policy.traffic.inputs import BackendRules, Membership
+from lb.policy.traffic.vanished import VanishedServers
+from lb.system.offload import offload
+from lb.system.probes import Reaction, find_reactions
+
+log = logging.getLogger("lb")
+
+PROBE_INTERVAL = 1.0
+MAX_PROBED_SERVERS = 256
+"""Further servers get their turn once the connections of these servers are closed."""
+
+
+async def close_vanished_streams(
+    node: SerfNode, haproxy: HAProxy, controller: Controller, rules: Callable[[], Mapping[str, BackendRules]]
+) -> None:
+    """Close the connections to each host that vanishes, until cancelled."""
+    servers = VanishedServers()
+    while True:
+        next_round = trio.current_time() + PROBE_INTERVAL
+        views, decisions = haproxy.observer.last_reading.servers, controller.decisions
+        suspects = await offload(
+            len(views), servers.to_probe, views, decisions.plan, rules(), Membership.of(node)
+        )
+        silent, paused = await _probe(node, suspects[:MAX_PROBED_SERVERS])
+        for server in servers.to_close(silent, paused, decisions, Membership.of(node), trio.current_time()):
+            name = server.full_name
+            with suppress(HAProxyError):  # the connections remain, so the server is probed again
+                await haproxy.runtime.close_streams(name)
+                extra = {"event": "lb.vanished", "server": str(name), "connections": views[name].requests}
+                log.warning("host has vanished: connections closed", extra=extra)
+        if not any(each.requests for each in views.values()):
+            await haproxy.observer.next_view(IDLE_INTERVAL)
+        await trio.sleep_until(next_round)
+
+
+async def _probe(node: SerfNode, servers: Sequence[Server]) -> tuple[set[Server], set[str]]:
+    """Return the servers whose hosts are silent, and the members whose gossip ports accept a connection."""
+    members = filter(None, (node.member(each.member) for each in servers))
+    agents = {each.name: (each.address.host, each.address.port) for each in members}
+    addresses = {each: (each.host, each.port) for each in servers}
+    reactions = await find_reactions([*agents.values(), *addresses.values()])
+    silent_members = {name for name, address in agents.items() if reactions[address] is Reaction.NONE}
+    silent = {each for each, address in addresses.items() if reactions[address] is Reaction.NONE}
+    paused = {name for name, address in agents.items() if reactions[address] is Reaction.ACCEPTED}
+    return {each for each in silent if each.member in silent_members}, paused

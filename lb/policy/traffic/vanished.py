@@ -1,0 +1,80 @@
+"""Decides when to close the connections to a host that has vanished, so that their clients reconnect.
+
+TCP sends no keepalive while data is unacknowledged. A WebSocket whose client keeps sending would therefore
+stay open for about 16 minutes. Closing cannot be undone, so all of these must hold:
+
+1. The server's member has failed, and failure detection has converged on that.
+2. For `CLOSE_AFTER`, the host has neither accepted nor refused a connection, to the server or to the agent.
+3. During that time, the local agent has heard from other members.
+
+The kernel of a paused host accepts connections only until its queues are full. So a lost member whose gossip
+port accepts a connection counts as paused until the member returns.
+"""
+
+from collections.abc import Mapping, Set
+
+from lb.policy.inputs import ISOLATION_PROBES
+from lb.policy.plan import Plan, Server
+from lb.policy.rules import WaitReason
+from lb.policy.snapshot import PolicySnapshot
+from lb.policy.traffic.inputs import BackendRules, Membership
+from lb.policy.view import ServerName, Servers
+
+CLOSE_AFTER = 21.0
+"""Seconds. TCP keepalive must act first, because only then does HAProxy retry idempotent requests."""
+
+
+class VanishedServers:
+    """About once a second, call `to_probe`, and pass the results to `to_close`."""
+
+    def __init__(self) -> None:
+        self._plan: Plan | None = None
+        self._planned: Mapping[ServerName, Server] = {}
+        self._known: Mapping[ServerName, Server] = {}  # also the removed servers that HAProxy still has
+        self._paused: set[str] = set()
+        self._silent_since: Mapping[Server, float] = {}
+
+    def to_probe(
+        self, views: Servers, plan: Plan, rules: Mapping[str, BackendRules], membership: Membership
+    ) -> list[Server]:
+        """Return the servers that have connections, and whose host may have vanished."""
+        if plan is not self._plan:
+            self._plan = plan
+            self._planned = {each.full_name: each for each in plan.servers}
+            self._known = {name: each for name, each in self._known.items() if name in views} | self._planned
+        self._paused = set(filter(membership.is_lost, self._paused))
+        backends = {name for name, each in rules.items() if each.may_close_streams}
+        busy = (self._known.get(name) for name, view in views.items() if view.requests)
+        lost = (each for each in busy if each and membership.is_lost(each.member))
+        return [each for each in lost if each.backend in backends and each.member not in self._paused]
+
+    def to_close(
+        self,
+        silent: Set[Server],
+        paused: Set[str],
+        decisions: PolicySnapshot,
+        membership: Membership,
+        now: float,
+    ) -> list[Server]:
+        """Return the servers whose connections must be closed now.
+
+        The hosts of the `silent` servers have ignored both probes. The gossip ports of the `paused` members
+        have accepted a connection.
+        """
+        self._paused |= paused
+        is_isolated = now > membership.last_heard + ISOLATION_PROBES * membership.probe_interval
+        since = {} if is_isolated else {each: self._silent_since.get(each, now) for each in silent}
+        due = (
+            each for each in since if now >= since[each] + CLOSE_AFTER and membership.has_failed(each.member)
+        )
+        vanished = [each for each in due if self._has_converged(each, decisions)]
+        for server in vanished:
+            del since[server]  # an outdated view must not close them twice
+        self._silent_since = since
+        return vanished
+
+    def _has_converged(self, server: Server, decisions: PolicySnapshot) -> bool:
+        """Return whether the policy has removed `server`, or keeps it only as one of the last servers."""
+        if server.full_name not in self._planned:
+            return True
+        return any(note.key == server.key and note.detail == WaitReason.LAST for note in decisions.notes)

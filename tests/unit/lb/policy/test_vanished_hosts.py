@@ -1,0 +1,80 @@
+"""Which signals close the connections to a host."""
+
+import pytest
+from msgspec.structs import replace
+
+from lb.policy.decision import Note, Topic
+from lb.policy.rules import WaitReason
+from lb.policy.traffic.inputs import BackendRules, Membership
+from lb.policy.traffic.vanished import VanishedServers
+from lb.policy.view import ServerName
+from tests.unit.lb.queries.harness import DOWN, Balancer
+
+
+class Site(Balancer):
+    """Unless `run` changes an attribute, all signals say that the host a has vanished."""
+
+    def __init__(self):
+        super().__init__(2)
+        self.servers = VanishedServers()
+        self.servers.to_probe(self.views, self.decisions.plan, {}, Membership.of(self.rig.node))
+        self.connections, self.may_close, self.status, self.heard_ago = 3, True, "failed", 0
+        self.is_silent, self.paused, self.kept_as = True, set(), None
+
+    def run(self, seconds, **changes):
+        """Return the seconds at which connections were closed."""
+        vars(self).update(changes)
+        self.views[ServerName("web", "a")] = replace(DOWN, requests=self.connections)
+        decisions = self.decisions.snapshot
+        if self.kept_as:
+            decisions = replace(decisions, notes=(Note("a", Topic.HELD, self.kept_as, "web"),))
+        else:
+            decisions = replace(decisions, plan=decisions.plan.emptied())
+        return [second for second in range(seconds) if self._step(decisions)]
+
+    def _step(self, decisions):
+        self.rig.now += 1
+        heard = self.now - self.heard_ago
+        membership = Membership(
+            lambda _: self.status == "suspect", lambda _: self.status == "failed", heard, 1
+        )
+        rules = {"web": BackendRules(may_close_streams=self.may_close)}
+        probed = self.servers.to_probe(self.views, decisions.plan, rules, membership)
+        silent = set(probed if self.is_silent else ())
+        return self.servers.to_close(silent, self.paused, decisions, membership, self.now)
+
+
+@pytest.mark.parametrize("kept_as", [None, WaitReason.LAST])
+def test_connections_are_closed_once_after_the_keepalive(kept_as):
+    assert Site().run(30, kept_as=kept_as) == [21]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"connections": 0},
+        {"may_close": False},
+        {"status": "alive"},
+        {"status": "suspect"},
+        {"heard_ago": 5},
+        {"is_silent": False},
+        {"kept_as": WaitReason.MINORITY},
+    ],
+    ids=str,
+)
+def test_nothing_is_closed_with(change):
+    assert Site().run(100, **change) == []
+
+
+@pytest.mark.parametrize("interruption", [{"is_silent": False}, {"heard_ago": 5}], ids=str)
+def test_short_faults_do_not_add_up(interruption):
+    site = Site()
+    assert site.run(15) == site.run(1, **interruption) == site.run(15, is_silent=True, heard_ago=0) == []
+
+
+def test_a_paused_host_whose_queues_fill_keeps_its_connections_until_it_has_returned():
+    site = Site()
+    site.run(1, paused={"a"}, is_silent=False)
+    assert site.run(100, paused=set(), is_silent=True) == []
+    site.run(1, status="alive")
+    assert site.run(30, status="failed") == [21]
