@@ -13,7 +13,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from benchmarks.matrix import verdict
-from benchmarks.matrix.cells import GRID, Cell, draw, select
+from benchmarks.matrix.cells import GRID, Cell, Fault, draw, select
 from benchmarks.matrix.picture import format_percent, picture
 from benchmarks.matrix.results import Contender, Result
 from benchmarks.matrix.runner import Runner, SiteError, fork_servers, has_haproxy
@@ -117,6 +117,8 @@ def report(result: Result) -> str:
             f"{client} " + " + ".join(f"{count} ({reason})" for reason, count in counts.most_common())
             for client, counts in result.reasons(contender).items()
         ]
+        if result.cell.fault is Fault.VANISH:
+            clients.append(f"last stream ended after {result.closing_time(contender):.1f} s")
         if clients:
             details.append(f"{'':9}{contender}: {', '.join(clients)}")
     idle_cores = min(run.idle_cores for run in result.runs)

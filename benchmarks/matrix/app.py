@@ -10,11 +10,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-ERRORS, OVERLOAD = "errors", "overload"
+ERRORS, OVERLOAD, SLOW = "errors", "overload", "slow"
 """The names of the files."""
 ERROR_SHARE = 0.5
 OVERLOAD_DELAY = 0.65
 """With this many more seconds for each page, the usual requests need 130% of the threads."""
+SLOW_FACTOR = 20
 HEALTH_PATH = "/healthz"
 HOST_HEADER = b"x-served-by"
 CHUNK, CHUNK_INTERVAL = b"x" * 1000, 0.5
@@ -61,6 +62,8 @@ def _plan_response(path: str) -> tuple[int, float]:
         return 500, 0.0
     if Path(OVERLOAD).exists():
         return 200, seconds + OVERLOAD_DELAY
+    if Path(SLOW).exists():
+        return 200, seconds * SLOW_FACTOR
     return 200, seconds
 
 

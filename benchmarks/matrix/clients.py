@@ -27,6 +27,8 @@ MAX_IN_FLIGHT = 1500
 """More than any schedule can have in flight. A request above this limit fails without being sent."""
 LIVE = "/live"
 """The path that leads to the backend with the sticky cookie."""
+TCP_PORT = 7000
+"""The load balancer's port for the TCP service."""
 BODY = b"x" * 2000
 READ_SIZE = 65536
 
@@ -88,7 +90,9 @@ class Clients:
             case Client.RETRYING:
                 await self._retry(request, dice)
             case Client.WEBSOCKET:
-                await self._chat(request, timeout)
+                await self._chat(request, self._port, timeout)
+            case Client.TCP:
+                await self._chat(request, TCP_PORT, timeout)
 
     async def _retry(self, request: Request, dice: Random) -> None:
         for attempt in range(1, ATTEMPTS):
@@ -107,7 +111,7 @@ class Clients:
             headers.append(("Cookie", self._cookies[session]))
         http = h11.Connection(h11.CLIENT)
         parts = h11.Request(method=method, target=path, headers=headers), h11.Data(body), h11.EndOfMessage()
-        async with self._connect(seconds) as (reader, writer):
+        async with self._connect(self._port, seconds) as (reader, writer):
             writer.write(b"".join(map(http.send, parts)))
             response = await _next_event(http, reader)
             if response.status_code != 200:
@@ -125,12 +129,12 @@ class Clients:
             self._cookies[session] = cookie.partition(b";")[0]
             self._hosts[session] = headers[HOST_HEADER]
 
-    async def _chat(self, request: Request, seconds: float) -> None:
+    async def _chat(self, request: Request, port: int, seconds: float) -> None:
         """Keep a WebSocket open, and expect the echo of each message."""
         end = request.at + request.seconds
         interval = CHAT_INTERVAL if request.seed % 2 else request.seconds
         websocket = WSConnection(ConnectionType.CLIENT)
-        async with self._connect(seconds) as (reader, writer):
+        async with self._connect(port, seconds) as (reader, writer):
             writer.write(websocket.send(events.Request(host="shop", target=LIVE)))
             await _expect(websocket, reader, events.AcceptConnection)
             while (remaining := end - self._now()) > 0:
@@ -142,12 +146,12 @@ class Clients:
 
     @asynccontextmanager
     async def _connect(
-        self, seconds: float
+        self, port: int, seconds: float
     ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
         """Open a connection for at most `seconds`. Every failure in the block becomes a `RequestError`."""
         try:
             async with asyncio.timeout(seconds):
-                reader, writer = await asyncio.open_connection(self._address, self._port)
+                reader, writer = await asyncio.open_connection(self._address, port)
                 try:
                     yield reader, writer
                 finally:

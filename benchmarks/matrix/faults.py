@@ -28,15 +28,24 @@ def inject(fault: Fault, site: Site, hosts: list[Host]) -> AbstractContextManage
         Fault.ERRORS: _switch_on(app.ERRORS, hosts),
         Fault.BURST: nullcontext(),  # clients cause this fault
         Fault.OVERLOAD: _switch_on(app.OVERLOAD, hosts),
+        Fault.SLOW: _switch_on(app.SLOW, hosts),
+        Fault.VANISH: _vanish(hosts),
     }
     return contexts[fault]
 
 
 @contextmanager
-def _cut(hosts: list[Host]) -> Iterator[None]:
+def _vanish(hosts: list[Host]) -> Iterator[None]:
+    """Unplug the hosts without a repair, so that only the load balancer can close their connections."""
     for host in hosts:
         unplug(host.address)
     yield
+
+
+@contextmanager
+def _cut(hosts: list[Host]) -> Iterator[None]:
+    with _vanish(hosts):
+        yield
     for host in hosts:
         plug_in(host.address)
 

@@ -5,9 +5,10 @@ Each cell has a bar for each contender, on one scale for the whole picture.
 
 from collections.abc import Iterator, Sequence
 from html import escape
+from itertools import product
 
 from benchmarks.matrix import verdict
-from benchmarks.matrix.cells import Cell, Fault, Scope
+from benchmarks.matrix.cells import LIGHT_LOAD, Cell, Fault, Scope
 from benchmarks.matrix.results import Contender, Losses, Result
 
 FAULTS = {
@@ -20,6 +21,8 @@ FAULTS = {
     Fault.ERRORS: "Errors",
     Fault.BURST: "Burst",
     Fault.OVERLOAD: "Overload",
+    Fault.SLOW: "Slow",
+    Fault.VANISH: "Vanished",
 }
 SCOPES = {Scope.ONE: "one host", Scope.ALL: "all hosts"}
 CONTENDERS = {
@@ -39,7 +42,7 @@ def picture(results: Sequence[Result], contenders: Sequence[Contender]) -> str:
     shown = [contender for contender in CONTENDERS if contender in contenders]
     columns = sorted({_column(result.cell) for result in results})
     width = max(MIN_WIDTH, LABELS + len(columns) * COLUMN + MARGIN)
-    height = len(shown) * LINE + 2 * PADDING
+    height = max(2, len(shown)) * LINE + 2 * PADDING  # a label has up to two lines
     shapes = list(_heading(shown, columns))
     y = TOP
     for fault, title in FAULTS.items():
@@ -47,11 +50,16 @@ def picture(results: Sequence[Result], contenders: Sequence[Contender]) -> str:
         if of_fault:
             shapes.append(f'<path d="M{MARGIN} {y} H{width - MARGIN}" stroke="{GREY}"/>')
             shapes.append(_text(MARGIN, y + 15, title, is_bold=True))
-        for scope, label in SCOPES.items():
-            row = [result for result in of_fault if result.cell.scope is scope]
+        variants = sorted({result.cell.variant for result in of_fault})
+        for scope, variant in product(SCOPES, variants):
+            row = [
+                result for result in of_fault if (result.cell.scope, result.cell.variant) == (scope, variant)
+            ]
             if not row:
                 continue
-            shapes.append(_text(LABELS - 4, y + 15, label, GREY, "end"))
+            shapes.append(_text(LABELS - 4, y + 15, SCOPES[scope], GREY, "end"))
+            if variant:
+                shapes.append(_text(LABELS - 4, y + 15 + LINE, variant.removeprefix("-"), GREY, "end"))
             for result in row:
                 x = LABELS + columns.index(_column(result.cell)) * COLUMN
                 shapes += _cell(result, shown, x, y, height)
@@ -119,6 +127,14 @@ def _notes(results: Sequence[Result]) -> Iterator[str]:
     yield (
         f"Red ({missed} of {len(results)} cells): gossip-lb loses over {verdict.MARGIN} points more than"
         f" plain HAProxy, or alone fails a kind of client in a fault of up to {verdict.SHORT_FAULT} s."
+    )
+    yield (
+        f"Also red: a slow host fails {verdict.SLOW_HOST_LOSS}% at {LIGHT_LOAD}% load with eject = true,"
+        f" or a vanished host's streams stay open for over {verdict.MAX_CLOSING_TIME} s."
+    )
+    yield (
+        f'"wait" means wait_for_server. Otherwise, a kill of all hosts for {verdict.SHORT_RESTART} s'
+        f" is judged against gossip-lb {Contender.RELEASE}."
     )
     yield "A star marks the sum of several runs. A run counts requests before, during and after its fault."
     settings = sorted({line for result in results for line in result.settings})

@@ -85,6 +85,17 @@ class Result(Struct):
         """Return how many sticky clients have changed their host, in all runs."""
         return sum(outcome.moved for outcome in self.outcomes(contender))
 
+    def closing_time(self, contender: Contender) -> float:
+        """Return the most seconds from a fault's start to the end of a lost WebSocket or TCP session."""
+        times = [
+            failure.ended - run.fault_start
+            for run in self.runs
+            if contender in run.outcomes
+            for failure in run.outcomes[contender].failures
+            if failure.client in (Client.WEBSOCKET, Client.TCP)
+        ]
+        return max(times, default=0.0)
+
     def reasons(self, contender: Contender) -> dict[Client, Counter[str]]:
         """Count why requests have failed, for each kind of client that has lost any."""
         reasons: dict[Client, Counter[str]] = {client: Counter() for client in Client}

@@ -59,7 +59,9 @@ class Runner:
         result.runs += await self._run_many(cell, range(runs or 1), list(self._fork_servers))
         if runs is None and verdict.is_doubtful(result):
             numbers = range(1, 1 + verdict.REPEATS)
-            result.runs += await self._run_many(cell, numbers, [Contender.OURS, Contender.PLAIN])
+            needed = Contender.OURS, Contender.PLAIN, verdict.baseline(cell)
+            contenders = [contender for contender in self._fork_servers if contender in needed]
+            result.runs += await self._run_many(cell, numbers, contenders)
         result.save(self._folder)
         return result
 

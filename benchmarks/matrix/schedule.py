@@ -10,14 +10,14 @@ from typing import NamedTuple
 
 from benchmarks.matrix.cells import Cell, Fault, Scope
 
-HOSTS, THREADS = 3, 4
+THREADS = 4
 WARM_UP = 2.0
 """The fault starts between one and two times this late, so that it hits any phase of the health checks."""
 RECOVERY = 8.0
 """Requests go on for this long after the fault."""
 PAGE_SECONDS, BURST_PAGE_SECONDS, SLOW_POST_SECONDS = 0.2, 0.05, 3.0
 SLOW_POST_SHARE = 0.15
-SESSIONS, WEBSOCKETS, DOWNLOADS = 6, 6, 3
+SESSIONS, WEBSOCKETS, DOWNLOADS, TCP_SESSIONS = 6, 6, 3, 6
 BURST_SIZE, BURST_INTERVAL = 20, 4
 """Each host that a burst hits gets this many requests at once, at this interval."""
 
@@ -31,6 +31,7 @@ class Client(StrEnum):
     SESSION = "session"
     WEBSOCKET = "WebSocket"
     DOWNLOAD = "download"
+    TCP = "TCP"  # a WebSocket through a TCP service, in which HAProxy sees only bytes
 
 
 RATES = {Client.GET: 8.0, Client.POST: 4.0, Client.RETRYING: 4.0, Client.SESSION: 3.0}
@@ -69,15 +70,21 @@ def plan(cell: Cell, run: int) -> Schedule:
     start = dice.uniform(WARM_UP, 2 * WARM_UP)
     schedule = Schedule(start, start + cell.seconds, [])
     end = schedule.fault_end + RECOVERY
-    requests = [*_long_connections(end), *_logins(), *_arrivals(dice, end)]
+    if cell.fault is Fault.SLOW:
+        capacity = cell.hosts * THREADS / PAGE_SECONDS
+        requests = list(_arrivals({Client.GET: capacity * cell.load / 100}, dice, end))
+    else:
+        requests = [*_long_connections(cell, end), *_logins(), *_arrivals(RATES, dice, end)]
     if (cell.fault, cell.scope) == (Fault.BURST, Scope.ALL):
-        requests += schedule.bursts(HOSTS)
+        requests += schedule.bursts(cell.hosts)
     return schedule._replace(requests=sorted(requests))
 
 
-def _long_connections(end: float) -> Iterator[Request]:
+def _long_connections(cell: Cell, end: float) -> Iterator[Request]:
     """Yield the connections that last for the whole run. They start first, so each host gets its share."""
     clients = [Client.WEBSOCKET] * WEBSOCKETS + [Client.DOWNLOAD] * DOWNLOADS
+    if cell.fault is Fault.VANISH:
+        clients += [Client.TCP] * TCP_SESSIONS
     for number, client in enumerate(clients):
         at = number * 0.03
         yield Request(at, client, end - at, number)
@@ -89,8 +96,8 @@ def _logins() -> Iterator[Request]:
         yield Request(0.27 + session * 0.02, Client.SESSION, 0.0, session)
 
 
-def _arrivals(dice: Random, end: float) -> Iterator[Request]:
-    for client, rate in RATES.items():
+def _arrivals(rates: dict[Client, float], dice: Random, end: float) -> Iterator[Request]:
+    for client, rate in rates.items():
         at = 0.4  # after the long connections and the logins
         while (at := at + dice.expovariate(rate)) < end:
             is_slow = client is Client.POST and dice.random() < SLOW_POST_SHARE

@@ -1,6 +1,7 @@
 """One contender's site: a load balancer and its hosts. It exists only in the namespaces of one process.
 
 Each host serves two backends. `web` has few threads. `live` has a sticky cookie, and holds long connections.
+In the fault `vanish`, the server of `live` also serves the TCP service `tcp`.
 """
 
 import csv
@@ -9,7 +10,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from msgspec import Struct
@@ -18,9 +19,9 @@ from benchmarks.comparison.network import Bridge
 from benchmarks.matrix import fork_server
 from benchmarks.matrix.app import HEALTH_PATH
 from benchmarks.matrix.cells import Cell, Fault
-from benchmarks.matrix.clients import LIVE
+from benchmarks.matrix.clients import LIVE, TCP_PORT
 from benchmarks.matrix.results import Contender
-from benchmarks.matrix.schedule import HOSTS, THREADS
+from benchmarks.matrix.schedule import THREADS
 
 HTTP_PORT = 80
 PORTS = {"web": 8000, "live": 8001}
@@ -61,6 +62,11 @@ class SiteConfig(Struct, frozen=True):
     fork_server: str  # the path of its socket
     folder: str  # for the configuration and the logs
 
+    @property
+    def services(self) -> dict[str, int]:
+        """The port of each backend's servers."""
+        return PORTS | {"tcp": PORTS["live"]} if self.cell.fault is Fault.VANISH else PORTS
+
 
 class Host:
     """A network namespace with two gunicorn servers and, unless HAProxy is plain, an agent."""
@@ -89,7 +95,7 @@ class Host:
             return
         command = ["gossip", "agent", "--node", self._name, "--bind", self.address]
         command += ["--retry-join", self._seed, "--retry-interval", "1s"]
-        command += [f"--service={backend}={port}" for backend, port in PORTS.items()]
+        command += [f"--service={backend}={port}" for backend, port in self._config.services.items()]
         self.agents = [self._start(command, "agent.log")]
 
     def is_listening(self) -> bool:
@@ -121,7 +127,7 @@ class Site:
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         # This unused port keeps the load balancer's link up while all hosts are cut off.
         self.network.add(f"{self.network.block}.2.1")
-        self.hosts = [Host(config, number + 1, self.network) for number in range(HOSTS)]
+        self.hosts = [Host(config, number + 1, self.network) for number in range(config.cell.hosts)]
 
     def start(self) -> None:
         """Start all programs, and wait until HAProxy has all servers in rotation."""
@@ -139,8 +145,12 @@ class Site:
 
     def _start_plain_haproxy(self) -> None:
         lines = [PLAIN_CONFIG]
-        for backend, port in PORTS.items():
-            lines += [f"backend {backend}", "    balance roundrobin"]
+        for backend, port in self._config.services.items():
+            if backend == "tcp":
+                lines += ["listen tcp", "    mode tcp", f"    bind :{TCP_PORT}"]
+            else:
+                lines.append(f"backend {backend}")
+            lines.append("    balance roundrobin")
             if self._config.cell.has_http_check:
                 lines.append(f"    option httpchk GET {HEALTH_PATH}")
             if backend == "live":
@@ -156,8 +166,10 @@ class Site:
 
     def _start_gossip_lb(self) -> None:
         lines = [SETTINGS, *self._config.settings]
-        if self._config.cell.has_http_check:
-            lines.append(f'health_check = "{HEALTH_PATH}"')
+        overridden = {line.partition("=")[0].strip() for line in self._config.settings}
+        lines += [
+            f"{key} = {value}" for key, value in _settings_of(self._config.cell) if key not in overridden
+        ]
         (self._folder / "lb.toml").write_text("\n".join(lines) + "\n")
         command = ["lb", "run", "--lb-config", "lb.toml", "--config-path", str(self._folder / "haproxy.cfg")]
         command += ["--start-haproxy", "--node", "lb", "--bind", self.network.balancer]
@@ -167,7 +179,19 @@ class Site:
         rows = csv.DictReader(ask_haproxy("show stat -1 4 -1").splitlines())
         up = sum(row["status"] == "UP" for row in rows)
         configured = (self._folder / "haproxy.cfg").read_text().count(" server host-")
-        return up == configured == HOSTS * len(PORTS)
+        return up == configured == len(self.hosts) * len(self._config.services)
+
+
+def _settings_of(cell: Cell) -> Iterator[tuple[str, str]]:
+    """Yield the keys of the table [lb] that `cell` needs, with their values in TOML."""
+    if cell.has_http_check:
+        yield "health_check", f'"{HEALTH_PATH}"'
+    if cell.waits:
+        yield "wait_for_server", '"30s"'
+    if cell.fault is Fault.SLOW:
+        yield "backend.web.eject", "true"
+    if cell.fault is Fault.VANISH:
+        yield "backend.tcp.tcp_listen", f'[":{TCP_PORT}"]'
 
 
 def ask_haproxy(command: str) -> str:

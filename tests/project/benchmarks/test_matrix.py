@@ -75,6 +75,44 @@ def test_short_silence_must_move_no_more_clients_than_behind_plain_haproxy(fault
     assert verdict.is_missed(result) == is_missed
 
 
+@pytest.mark.parametrize(
+    ("name", "ours", "plain", "is_missed"),
+    [
+        ("kill-all-2s-2.6", 210, 50, False),
+        ("kill-all-2s-2.6", 211, 500, True),
+        ("kill-all-2s-2.6-wait", 71, 50, True),
+        ("kill-all-8s-2.6", 71, 50, True),
+        ("kill-one-2s-2.6", 71, 50, True),
+        ("slow-one-60s-2.6", 9, 200, False),
+        ("slow-one-60s-2.6-10hosts", 10, 200, True),
+        ("slow-one-60s-2.6-load85", 200, 200, False),
+        ("slow-all-60s-2.6", 200, 200, False),
+    ],
+)
+def test_cell_decides_the_baseline_and_the_limit(name, ours, plain, is_missed):
+    run = run_with(ours=[GET] * ours, plain=[GET] * plain, release=[GET] * 190)
+    result = Result(Cell.parse(name), "today", [], [run])
+    assert result.cell.name == name
+    assert verdict.is_missed(result) == is_missed
+
+
+@pytest.mark.parametrize(
+    ("client", "seconds", "is_missed"),
+    [(WEBSOCKET, 30, False), (WEBSOCKET, 31, True), (Client.TCP, 31, True), (GET, 31, False)],
+)
+def test_streams_of_a_vanished_host_must_close_in_time(client, seconds, is_missed):
+    cell, run = Cell.parse("vanish-one-30s-2.6"), run_with(ours=[])
+    assert client in {request.client for request in plan(cell, 0).requests}
+    run.outcomes[Contender.OURS].failures.append(Failure(client, 0, run.fault_start + seconds, "closed"))
+    assert verdict.is_missed(Result(cell, "today", [], [run])) == is_missed
+
+
+def test_picture_gives_each_cell_its_own_position():
+    results = [Result(cell, "today", [], [run_with(ours=[])]) for cell in GRID]
+    shapes = ElementTree.fromstring(picture.picture(results, [Contender.OURS]))
+    assert len({(shape.get("x"), shape.get("y")) for shape in shapes if shape.text == "0"}) == len(GRID)
+
+
 def test_cell_without_plain_haproxy_is_not_judged():
     assert not verdict.is_doubtful(result_of(8, run_with(ours=[GET] * 500)))
 
@@ -88,7 +126,7 @@ def test_seed_draws_the_same_cells_and_each_can_be_selected_by_name(seed, count)
 
 def test_draws_reach_every_fault_and_duration():
     cells = draw(1, 500)
-    assert {cell.fault for cell in cells} == set(Fault)
+    assert {cell.fault for cell in cells} == set(Fault) - {Fault.SLOW, Fault.VANISH}
     assert {cell.seconds for cell in cells} == set(range(1, MAX_SECONDS + 1))
 
 
@@ -100,7 +138,9 @@ def test_pattern_selects_from_the_grid():
     ]
 
 
-@pytest.mark.parametrize("name", ["fire-*", "fire-all-8s-2.6", "cut-all-0s-2.6", "cut-all-31s-2.6", "cut"])
+@pytest.mark.parametrize(
+    "name", ["fire-*", "fire-all-8s-2.6", "cut-all-0s-2.6", "cut-all-31s-2.6", "cut", "cut-all-8s-2.6-load85"]
+)
 def test_unknown_cell_is_rejected(name):
     with pytest.raises(ValueError, match="no cell matches"):
         select([name])
@@ -111,7 +151,7 @@ def test_schedule_depends_only_on_the_cell_and_the_run_and_has_every_client():
     schedule = plan(busiest, 0)
     assert schedule == plan(busiest, 0)
     assert schedule != plan(busiest, 1)
-    assert {request.client for request in schedule.requests} == set(Client)
+    assert {request.client for request in schedule.requests} == set(Client) - {Client.TCP}
     assert len(schedule.requests) < MAX_IN_FLIGHT
 
 
