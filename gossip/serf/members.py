@@ -4,6 +4,7 @@ SWIM reports which members respond to probes. Intents say which members are leav
 combines the two, and is what the CLI, the IPC and the load balancer see.
 """
 
+import re
 from collections.abc import Mapping
 from enum import IntEnum
 
@@ -11,6 +12,10 @@ from gossip.serf.tags import BALANCER_ROLE, DRAIN_VERSION, HOLD, decode_tags, is
 from gossip.wire.address import Address, unpack_address
 from gossip.wire.coordinate_codec import Coordinate
 from gossip.wire.messages import Alive
+
+# On bytes, a pattern is faster than the `in` operator, which first tries to read its operand as a number.
+_BALANCER_TAGS = re.compile(f"{re.escape(BALANCER_ROLE)}|{re.escape(DRAIN_VERSION)}".encode())
+_HOLD_TAG = re.compile(re.escape(HOLD).encode())
 
 
 class MemberStatus(IntEnum):
@@ -60,13 +65,13 @@ class SerfMember:
     @property
     def is_balancer(self) -> bool:
         """Whether the member is a load balancer. Searching the encoded tags saves decoding most of them."""
-        meta = self.alive.meta
-        return (BALANCER_ROLE.encode() in meta or DRAIN_VERSION.encode() in meta) and is_balancer(self.tags)
+        return _BALANCER_TAGS.search(self.alive.meta) is not None and is_balancer(self.tags)
 
     @property
     def has_hold(self) -> bool:
         """Whether the member has the tag of a deploy or a drain."""
-        return HOLD.encode() in self.alive.meta and any(tag.startswith(HOLD) for tag in self.tags)
+        may_have_hold = _HOLD_TAG.search(self.alive.meta) is not None
+        return may_have_hold and any(tag.startswith(HOLD) for tag in self.tags)
 
     def become(self, status: MemberStatus, now: float) -> None:
         """Set the status, and update `changed_at` if the status is different."""

@@ -43,7 +43,7 @@ They are never accepted as the address of a member or a server.
 """
 
 
-class Address(Struct, frozen=True, gc=False):
+class Address(Struct, frozen=True, gc=False, cache_hash=True):
     """The destination of a datagram: an IP address as text (never a host name) and a port."""
 
     host: str

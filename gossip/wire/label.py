@@ -37,6 +37,8 @@ def strip_label(datagram: bytes, label: bytes) -> bytes:
     Raises:
         WrongLabelError: the header is missing, unexpected or duplicated, or has a different label.
     """
+    if not label and datagram[:1] != HAS_LABEL:
+        return datagram
     header = label_header(label)
     if not datagram.startswith(header):
         raise WrongLabelError(wrong_label(label))

@@ -131,7 +131,7 @@ def unseal(
     payload = strip_label(datagram, label if header is None else header)
     if encryption is not None:
         payload = _decrypt(payload, encryption, label, replays, now)
-    if payload.startswith(HAS_CRC):
+    if payload[:1] == HAS_CRC:
         payload = _strip_crc(payload)
     leaves = _expand(payload, min(MAX_UNSEALED_BYTES, MAX_EXPANSION * len(datagram)))
     if not leaves:
@@ -154,7 +154,7 @@ def _decrypt(
 def _join(parts: Sequence[bytes]) -> bytes:
     if not 0 < len(parts) <= MAX_PARTS_SENT:
         raise LocalProtocolError(f"cannot send {len(parts)} parts: expected 1 to {MAX_PARTS_SENT}")
-    sizes = [len(part) for part in parts]
+    sizes = list(map(len, parts))
     if max(sizes) > MAX_U16:
         raise LocalProtocolError(f"cannot send a part of {max(sizes)} bytes: expected at most {MAX_U16}")
     return b"".join((COMPOUND, struct.pack(f">B{len(sizes)}H", len(sizes), *sizes), *parts))
@@ -174,6 +174,8 @@ def _expand(payload: bytes, output_budget: int) -> list[bytes]:
         payload: An encoded message.
         output_budget: The maximum number of bytes that all decompression in `payload` may produce together.
     """
+    if payload and payload[0] not in NESTING:
+        return [payload]
     if payload[:1] == COMPOUND:
         parts = _split(payload)
         if len(parts) <= MAX_PARTS and all(parts) and NESTING.isdisjoint(map(_first_byte, parts)):

@@ -101,15 +101,14 @@ def decode_serf(payload: bytes) -> SerfMessage:
         RemoteProtocolError: `payload` is empty, of an unknown type, or malformed.
     """
     kind = payload[0] if payload else -1
+    if kind in _BY_TYPE:
+        message: SerfMessage = _BY_TYPE[kind].decode(payload)
+        return message
     if SerfMessageType.CONFLICT_RESPONSE <= kind <= SerfMessageType.RELAY:
         return OtherSerfMessage(SerfMessageType(kind), payload[1:])
     if kind == SerfMessageType.PUSH_PULL:
         return _decode_push_pull(payload)
-    layout = _BY_TYPE.get(kind)
-    if layout is None:
-        raise RemoteProtocolError(f"unknown serf message type {payload[:1].hex() or 'missing'}")
-    message: SerfMessage = layout.decode(payload)
-    return message
+    raise RemoteProtocolError(f"unknown serf message type {payload[:1].hex() or 'missing'}")
 
 
 def decode_serf_gossip(payload: bytes) -> SerfGossip:

@@ -1,7 +1,6 @@
 """Writes the responses and records of one IPC connection, without interleaving their bytes."""
 
 import os
-from contextlib import suppress
 
 import trio
 
@@ -28,9 +27,11 @@ class Output:
 
         Return whether that was all. If not, the next `write` sends the rest first, and reports any error.
         """
-        self._unsent = message
-        with suppress(OSError):
-            self._unsent = message[os.write(self._stream.socket.fileno(), message) :]
+        try:
+            written = os.write(self._stream.socket.fileno(), message)
+        except OSError:
+            written = 0
+        self._unsent = message[written:]
         return not self._unsent
 
     async def write(self, message: bytes) -> None:

@@ -43,12 +43,13 @@ class Subscription:
         self.seq = seq
         self.dropped = 0
         self.is_pumped = False  # True once a task is writing the queued records
+        self._unwritten = 0  # entries that are queued, or that the task is writing
         self._send, self._receive = trio.open_memory_channel[Record | Flush](QUEUED_RECORDS)
 
     def offer(self, record: Record) -> None:
         """Queue `record`, or drop it if the queue is full or closed."""
         try:
-            self._send.send_nowait(record)
+            self._enqueue(record)
         except trio.WouldBlock:
             self.dropped += 1
             # Log only once. Otherwise a monitor would be sent a warning for each line that it drops.
@@ -68,6 +69,11 @@ class Subscription:
             while True:
                 entry = await self._receive.receive()
                 await write(b"" if isinstance(entry, Flush) else encode_record(self.seq, entry))
+                self._unwritten -= 1
+
+    def _enqueue(self, entry: Record | Flush) -> None:
+        self._send.send_nowait(entry)
+        self._unwritten += 1
 
 
 class EventStream(Subscription):
@@ -90,13 +96,12 @@ class EventStream(Subscription):
 
         Waking the writer task for each event would take a quarter of a busy agent's CPU time.
         """
-        is_writer_waiting = self._send.statistics().tasks_waiting_receive > 0
-        if not is_writer_waiting or not self._output.is_idle:
+        if self._unwritten or not self._output.is_idle:
             super().offer(record)
             return
         is_complete = self._output.write_nowait(encode_record(self.seq, record))
         if not is_complete:
-            self._send.send_nowait(Flush())
+            self._enqueue(Flush())
 
 
 class EventFeed:

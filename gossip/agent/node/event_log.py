@@ -92,14 +92,14 @@ class MemberEventLog:
     def report(self, effect: Reported, now: float) -> None:
         """Log one effect."""
         match effect:
+            case _ if isinstance(effect, UserEventReceived):  # a class pattern is slower
+                self._report_event(effect, now)
             case _ if isinstance(effect, MemberEvent):  # thousands can come at once
                 self._report_member(effect, now)
             case MessageRejected():
                 self.complain(effect.source, effect.reason, now)
             case NameConflict():
                 self._report_conflict(effect, now)
-            case UserEventReceived():
-                self._report_event(effect, now)
             case PushPullReceived():
                 log.debug("push/pull", extra={"rows": len(effect.nodes), "initiated": effect.initiated})
             case QueueDeep():
@@ -159,13 +159,12 @@ def _fields(effect: MemberEvent) -> dict[str, object]:
     """Return the keys and values of the log line about `effect`."""
     member = effect.member
     fields: dict[str, object] = {"member": member.name, "addr": member.address}
-    match effect:
-        case MemberSuspected() if effect.reporter:
-            fields["reporter"] = effect.reporter
-        case SuspicionConfirmed():
-            fields["reporter"] = effect.evidence.reporter
-        case MemberFailed():
-            fields |= _evidence_fields(effect.evidence)
+    if type(effect) is MemberSuspected and effect.reporter:
+        fields["reporter"] = effect.reporter
+    elif type(effect) is SuspicionConfirmed:
+        fields["reporter"] = effect.evidence.reporter
+    elif type(effect) is MemberFailed:
+        fields |= _evidence_fields(effect.evidence)
     return fields
 
 

@@ -36,6 +36,8 @@ THREAD_RETRY = 0.02
 """Seconds between two attempts to get a thread while the process limit is used up."""
 BATCH = 64
 """Maximum datagrams to read before running due timers, so that an ack that arrived in time is counted."""
+DESCRIPTORS = 2
+"""The socket and the wake-up descriptor. By default, each poll would allocate room for 1,023 events."""
 _DONE = object()
 
 
@@ -113,7 +115,7 @@ class HostLoop:
     def _run_once(self) -> None:
         """Wait for work. Then handle a datagram, the timers that are due, and Trio's tasks, in that order."""
         has_datagram = False
-        for descriptor, _ in self._epoll.poll(self._poll_timeout()):
+        for descriptor, _ in self._epoll.poll(self._poll_timeout(), DESCRIPTORS):
             if descriptor == self._wakeup_fd:
                 os.eventfd_read(descriptor)
             else:

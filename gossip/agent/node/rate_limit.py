@@ -72,6 +72,10 @@ class TokenBucket:
         self._left = self.left(now) - amount
         return self._left
 
+    def overdrawn_until(self) -> float:
+        """Return the time at which an overdrawn balance is back at zero."""
+        return self._at - self._left / self._rate
+
 
 class DatagramRateLimiter:
     """Decides which datagrams to handle, based on the CPU time that their source has recently used."""
@@ -89,9 +93,12 @@ class DatagramRateLimiter:
             UNKNOWN_PEER_RELAYS_PER_SECOND, UNKNOWN_PEER_RELAYS_PER_SECOND, now
         )
         self._reply_budget: int | None = None
+        self._overdrawn_until = now  # after this time, no source has an empty bucket
 
     def admits(self, source: Address, now: float) -> bool:
         """Return whether to handle a datagram from `source`. If not, count the datagram as dropped."""
+        if now > self._overdrawn_until:
+            return True
         is_member = self._is_member(source)
         bucket = self._sources.get(source if is_member else source.host)
         if (bucket is None or bucket.left(now) > 0) and (is_member or self._unknown_peers.left(now) > 0):
@@ -111,14 +118,21 @@ class DatagramRateLimiter:
                 del self._sources[next(iter(self._sources))]
         self._sources[key] = bucket
         if not is_member:
-            self._unknown_peers.use(seconds, now)
-        return bucket.use(seconds, now) <= 0
+            self._use(self._unknown_peers, seconds, now)
+        return self._use(bucket, seconds, now)
+
+    def _use(self, bucket: TokenBucket, seconds: float, now: float) -> bool:
+        is_empty = bucket.use(seconds, now) <= 0
+        if is_empty:
+            self._overdrawn_until = max(self._overdrawn_until, bucket.overdrawn_until())
+        return is_empty
 
     def bounded(self, parts: Sequence[bytes], source: Address, now: float) -> Sequence[bytes]:
         """Return `parts` without the pings and indirect pings that exceed the limits."""
-        kinds = set(map(_first_byte, parts))
-        if kinds.isdisjoint(REQUESTS) or (len(parts) == 1 and MessageType.INDIRECT_PING not in kinds):
-            return parts  # the usual case
+        if len(parts) == 1 and parts[0][0] != MessageType.INDIRECT_PING:
+            return parts
+        if REQUESTS.isdisjoint(map(_first_byte, parts)):
+            return parts
         relays = self._member_relays if self._is_member(source) else self._unknown_peer_relays
         kept: list[bytes] = []
         requests = 0

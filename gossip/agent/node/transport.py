@@ -92,9 +92,9 @@ class Transport:
         If `handle` returns an iterator because a datagram has many messages, the batch ends and that iterator
         is returned. The caller must exhaust it to handle the remaining messages.
         """
-        udp, traffic, is_ipv6, now = self._udp, self.traffic, self._is_ipv6, trio.current_time
-        end = now() + RECEIVE_SECONDS
-        for left in range(most - 1, -1, -1):
+        udp, traffic, is_ipv6 = self._udp, self.traffic, self._is_ipv6
+        end = trio.current_time() + RECEIVE_SECONDS if most > 1 else None
+        for _ in range(most):
             try:
                 data, source = udp.recvfrom(MAX_DATAGRAM_BYTES)
             except BlockingIOError:
@@ -110,7 +110,7 @@ class Transport:
             rest = handle(data, Address(host, source[1]))
             if rest is not None:
                 return rest
-            if left and now() > end:
+            if end is None or trio.current_time() > end:
                 break
         return None
 

@@ -13,8 +13,9 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import cache, lru_cache
+from itertools import islice
 from json.encoder import encode_basestring_ascii
 from types import TracebackType
 from typing import Self, TextIO
@@ -38,7 +39,11 @@ MAX_TEXT = 1024
 """Maximum characters in a field or message. Longer text is truncated, because peers control some of it."""
 MAX_TRACEBACK = 8192
 """Maximum characters in a traceback. The outermost frames are dropped first."""
+CACHED_HEADS = 4
+"""How many beginnings of lines are cached. The lines about one datagram differ only in their fields."""
 
+_BUILT_IN_ATTRIBUTES = len(vars(logging.LogRecord("", 0, "", 0, "", (), None)))
+"""How many attributes every record has before its fields."""
 _STANDARD = frozenset(logging.makeLogRecord({}).__dict__) | {"message", "asctime", "taskName", "_logfmt"}
 _PLAIN_WORD = re.compile(r"[!#-<>-\[\]-~]+")  # printable ASCII without a space, ", = or backslash
 _NAMES = {level: name for name, level in LEVELS.items()}
@@ -60,11 +65,10 @@ class Logfmt(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
-        head = f"ts={_timestamp(record)} level={_severity(record.levelno)} logger={record.name}"
+        head = _logfmt_head(record.created, record.msecs, record.levelno, record.name, _message(record))
         pairs = record.__dict__["_logfmt"] = _pairs(record)  # `SerfLines` formats the same record next
-        line = f"{head} msg={_quote(_message(record))}{pairs}"
         trace = _traceback(record)
-        return f"{line} traceback={_quote(trace)}" if trace else line
+        return f"{head}{pairs} traceback={_quote(trace)}" if trace else head + pairs
 
 
 class JsonLines(logging.Formatter):
@@ -73,7 +77,7 @@ class JsonLines(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
         line: dict[str, object] = {
-            "ts": _timestamp(record),
+            "ts": _timestamp(record.created, record.msecs),
             "level": _severity(record.levelno),
             "logger": record.name,
             "msg": _message(record),
@@ -90,16 +94,19 @@ class SerfLines(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the record as one line."""
-        stamp = _format_second("%Y/%m/%d %H:%M:%S", time.localtime, int(record.created))
-        component = record.name.removeprefix("gossip.")
-        text = _message(record)
-        if not text.isprintable():
-            text = encode_basestring_ascii(text)[1:-1]
         pairs = record.__dict__.get("_logfmt") or _pairs(record)
-        return f"{stamp} [{level_name(record.levelno)}] {component}: {text}{pairs}"
+        return _serf_head(int(record.created), record.levelno, record.name, _message(record)) + pairs
 
 
-class LogRing(logging.Handler):
+class _DirectHandler(logging.Handler):
+    """A handler without filters, whose `emit` is thread-safe. It therefore needs no lock."""
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        self.emit(record)
+        return True
+
+
+class LogRing(_DirectHandler):
     """Keeps the last `REMEMBERED_LINES` lines and passes new lines to listeners. Use it in a ``with`` block.
 
     A listener is called in the thread that logs, so it must do no more than hand the line over. While a
@@ -150,19 +157,21 @@ class LogRing(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Buffer the record's line and send it to the listeners. Formatting errors are ignored."""
-        with suppress(Exception):
+        try:
             line = self.format(record)
             self._lines.append((record.levelno, line))
             for listener, levelno in list(self._listeners.items()):
                 if record.levelno >= levelno:
                     listener(record.levelno, line)
+        except Exception:
+            return
 
     def _apply_level(self) -> None:
         if self._sets_level:
             self._logger.setLevel(min((self._base, *self._listeners.values())))
 
 
-class StderrHandler(logging.Handler):
+class StderrHandler(_DirectHandler):
     """Lines on stderr, written in a separate thread (`gossip.serving.log.writer`)."""
 
     def __init__(self, log_format: str, level: str, stream: TextIO | None = None) -> None:
@@ -291,7 +300,8 @@ def _traceback(record: logging.LogRecord) -> str:
 
 def record_fields(record: logging.LogRecord) -> list[tuple[str, object]]:
     """Return the keys and values that were logged with the message of `record`."""
-    return [item for item in record.__dict__.items() if item[0] not in _STANDARD]
+    added = islice(record.__dict__.items(), _BUILT_IN_ATTRIBUTES, None)
+    return [item for item in added if item[0] not in _STANDARD]
 
 
 def _pairs(record: logging.LogRecord) -> str:
@@ -321,11 +331,22 @@ def _quote(text: str) -> str:
     return text if _PLAIN_WORD.fullmatch(text) else encode_basestring_ascii(text)
 
 
-@lru_cache(maxsize=2)
-def _format_second(pattern: str, convert: Callable[[int], time.struct_time], second: int) -> str:
-    return time.strftime(pattern, convert(second))
+@lru_cache(maxsize=CACHED_HEADS)
+def _logfmt_head(created: float, msecs: float, levelno: int, logger: str, message: str) -> str:
+    return f"ts={_timestamp(created, msecs)} level={_severity(levelno)} logger={logger} msg={_quote(message)}"
 
 
-def _timestamp(record: logging.LogRecord) -> str:
-    stamp = _format_second("%Y-%m-%dT%H:%M:%S", time.gmtime, int(record.created))
-    return f"{stamp}.{int(record.msecs):03d}Z"
+@lru_cache(maxsize=CACHED_HEADS)
+def _serf_head(second: int, levelno: int, logger: str, message: str) -> str:
+    stamp = time.strftime("%Y/%m/%d %H:%M:%S", time.localtime(second))
+    text = message if message.isprintable() else encode_basestring_ascii(message)[1:-1]
+    return f"{stamp} [{level_name(levelno)}] {logger.removeprefix('gossip.')}: {text}"
+
+
+@lru_cache(maxsize=1)
+def _utc_second(second: int) -> str:
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(second))
+
+
+def _timestamp(created: float, msecs: float) -> str:
+    return f"{_utc_second(int(created))}.{int(msecs):03d}Z"
