@@ -63,6 +63,7 @@ class BackendHealth(Struct, frozen=True):
         from_servers: the sum of the servers' recent counts, without HAProxy's own responses.
         sends_5xx: whether a server has recently sent a 5xx itself.
         waiting: the requests at the servers that have no response header yet.
+        backlogged: the servers that are far slower than the others, in rotation or ejected, sorted by name.
     """
 
     name: str
@@ -85,6 +86,7 @@ class BackendHealth(Struct, frozen=True):
     from_servers: Responses = NO_RESPONSES
     sends_5xx: bool = False
     waiting: int = 0
+    backlogged: tuple[str, ...] = ()
 
     @property
     def servers(self) -> int:
@@ -114,14 +116,16 @@ class BackendHealth(Struct, frozen=True):
             (self.ejected, Severity.WARNING, f"{count}, {self._ejected_text()}"),
             (self.failing, Severity.WARNING, self._error_text()),
             (self.slow, Severity.WARNING, f"the health check times out at {counted(self.slow, 'server')}"),
-            (self.excess_delay, Severity.WARNING, count),
+            (self.excess_delay or self.backlogged, Severity.WARNING, count),
             (self.is_on_backup, Severity.WARNING, f"{count}, only backups in use"),
             (self.has_only_redirects, Severity.WARNING, f"{count}, but the health check gets only redirects"),
             (self.down, Severity.WARNING, count),
         )
         for applies, severity, text in rules:
             if applies:
-                return HealthLine(severity, f"{self.name}: {text}{self._overload_text()}")
+                return HealthLine(
+                    severity, f"{self.name}: {text}{self._backlog_text()}{self._overload_text()}"
+                )
         return HealthLine(Severity.OK, f"{self.name}: {count}")
 
     def _overload_text(self) -> str:
@@ -130,7 +134,12 @@ class BackendHealth(Struct, frozen=True):
         return " (not ejected, because the other servers would be overloaded)" if self.is_overloaded else ""
 
     def _ejected_text(self) -> str:
-        return f"{named(self.ejected)} ejected for failing requests" if self.ejected else ""
+        reasons = {"being slow" if name in self.backlogged else "failing requests" for name in self.ejected}
+        return f"{named(self.ejected)} ejected for {' or '.join(sorted(reasons))}" if self.ejected else ""
+
+    def _backlog_text(self) -> str:
+        in_rotation = [name for name in self.backlogged if name not in self.ejected]
+        return f", requests pile up at {named(in_rotation)}" if in_rotation else ""
 
     def _error_text(self) -> str:
         recent = self.recent or Responses()
@@ -228,6 +237,7 @@ class BackendJudge:
             from_servers=from_servers,
             sends_5xx=any(self._rates.has_sent_5xx(each, now) for each in failing or servers),
             waiting=sum(map(self._rates.waiting, servers)),
+            backlogged=tuple(sorted(each.server for each in findings.backlogs if each in servers)),
         )
 
     def _is_failing(self, backend: str, recent: Responses, now: float) -> bool:

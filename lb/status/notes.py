@@ -8,11 +8,12 @@ command asks.
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from gossip.text.phrases import counted
+from gossip.text.phrases import counted, duration_text
 from lb.haproxy.config.proxy import CheckRequest, Proxy
 from lb.policy.plan import Server
+from lb.policy.traffic.findings import WAIT_ADVICE, Findings
 from lb.policy.view import Check, CheckState
-from lb.status.backends import BackendHealth, named
+from lb.status.backends import KEPT_BECAUSE, BackendHealth, named
 from lb.status.model import NoteKind, NoteRow
 
 MAX_NOTES = 20
@@ -41,6 +42,9 @@ _CHECK_REMEDIES = {
 def traffic_notes(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[NoteRow]:
     """Yield notes on what clients receive. `unrouted` is the number of recent requests without a route."""
     for backend in backends:
+        if backend.is_unserved and not backend.servers:
+            text = f"{backend.name} has no servers; check the service's name, and that its agents have joined"
+            yield NoteRow(NoteKind.NO_SERVERS, text, backend.name)
         if cause := _failure_cause(backend):
             yield NoteRow(NoteKind.FAILED_REQUESTS, f"{backend.name}: {cause}", backend.name)
     # A scanner causes all of these notes on a healthy site, so only the most frequent case is shown.
@@ -52,7 +56,8 @@ def _failure_cause(backend: BackendHealth) -> str:
     """Return how the requests at servers in rotation fail, and where to look. Return "" if they succeed."""
     sent = backend.from_servers
     is_failing = backend.is_failing or bool(backend.failing)
-    is_unexplained = is_failing and not backend.down  # a server that is down has its own note
+    has_other_note = backend.down or backend.backlogged
+    is_unexplained = is_failing and not has_other_note
     has_responses = sent.total > sent.errors or backend.sends_5xx
     is_hanging = backend.waiting >= MIN_REQUESTS and not has_responses
     rules = (
@@ -81,6 +86,24 @@ def _without_page(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[
         if sent.redirects >= threshold:
             text = f"{name} sends almost only 3xx; if redirects loop, check its HTTPS setup"
             yield NoteRow(NoteKind.REDIRECTS, text, name), sent.redirects
+
+
+def finding_notes(findings: Findings, now: float) -> Iterator[NoteRow]:
+    """Yield a note for each slow server and each short outage. `now` is on the monotonic clock."""
+    for name, waiting in sorted(findings.backlogs.items()):
+        text = (
+            f"{name.backend}: {name.server} is far slower than the other servers, and has "
+            f"{counted(waiting, 'waiting request')}; check its CPU, disk and dependencies"
+        )
+        if name in findings.kept:
+            text += f". It is not ejected, because {KEPT_BECAUSE[findings.kept[name]]}"
+        yield NoteRow(NoteKind.SLOW_SERVER, text, name.backend)
+    for backend, outage in sorted(findings.short_outages.items()):
+        text = (
+            f"{backend}: {duration_text(now - outage.ended_at)} ago, {counted(outage.failed, 'request')} "
+            f"failed while no server was up for {outage.seconds:.2g} s; {WAIT_ADVICE}"
+        )
+        yield NoteRow(NoteKind.SHORT_OUTAGE, text, backend)
 
 
 def check_notes(failed: Sequence[tuple[Server, Check]], proxies: Mapping[str, Proxy]) -> Iterator[NoteRow]:

@@ -60,6 +60,13 @@ class NetworkCheck:
             first.setdefault(finding.check, finding)
         return list(first.values())
 
+    def note(self) -> str:
+        """Return the status's note on the gossip, or "". A port scanner has no label either."""
+        errors = self._driver.symptoms.label_errors
+        if hosts := sorted(host for host, each in errors.items() if self._is_recent(each.at)):
+            return f"{listed(hosts, MAX_LISTED_ADDRESSES)} cannot join without this agent's --label"
+        return "the gossip between members has a fault; run 'gossip doctor'" if self.summary() else ""
+
     def join_problem(self) -> str:
         """Return why this agent has no peer although it has a configured seed, or ""."""
         seeds = self._node.seeds

@@ -79,6 +79,7 @@ class Symptoms:
         self.accepted: dict[str, float] = {}  # when each member's host last accepted a TCP ping's connection
         self.complaints: dict[str, PeerErrors] = {}  # by host
         self.key_errors: dict[str, PeerErrors] = {}  # by host
+        self.label_errors: dict[str, PeerErrors] = {}  # by host
         self.conflicts: dict[str, Conflict] = {}  # by name
         # By member name: the unexpected source address of its pings, and when it was seen.
         self.elsewhere: dict[str, tuple[Address, float]] = {}
@@ -111,6 +112,10 @@ class Symptoms:
     def key_error(self, peer: str, reason: str, now: float) -> None:
         """Record that `peer` (host:port) is an agent whose encryption does not match this agent's."""
         _count_error(self.key_errors, peer, reason, now)
+
+    def label_error(self, peer: str, reason: str, now: float) -> None:
+        """Record that a stream from `peer` (host:port) lacks this agent's label, or has another label."""
+        _count_error(self.label_errors, peer, reason, now)
 
     def stream(self, peer: str, now: float) -> None:
         """Record that `peer` (host:port) opened a stream to this agent."""

@@ -34,6 +34,7 @@ class Host:
         self.folder.mkdir()
         self.log = folder / f"{name}.log"
         self.env = {**os.environ, "GOSSIP_SETTINGS_DIR": str(self.folder), "GOSSIP_ENCRYPT_KEY": KEY}
+        self.env["XDG_RUNTIME_DIR"] = str(self.folder)  # a drain must not outlast its test
         self._enter = partial(forked.enter, self.namespace)
         stack.callback(self.kill_all)
 

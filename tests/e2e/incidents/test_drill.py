@@ -76,7 +76,7 @@ def wrong_key(drill):
     host.start_agent()
 
 
-@incident("label", Step("lb-1", DOCTOR, "label"))
+@incident("10.99.0.2 cannot join without this agent's --label")
 def wrong_label(drill):
     drill.lb.start_balancer(f'label = "shop"\n{SETTINGS}')
     drill["web-1"].start_application().start_agent(f'label = "blog"\nservices = {{ shop = {PORT} }}\n')

@@ -10,12 +10,15 @@ from lb.policy.decision import PolicyPhase, PolicyState
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.plan import Server
-from lb.policy.view import Check, CheckState, Responses, WorkerView
+from lb.policy.traffic.findings import Findings, Kept, ShortOutage
+from lb.policy.view import Check, CheckState, Responses, ServerName, ServerView, Traffic, WorkerView
 from lb.status.backends import BackendJudge
-from lb.status.notes import check_notes, traffic_notes
+from lb.status.notes import check_notes, finding_notes, traffic_notes
 from lb.status.peer_routing import routing_notes, summarize_routing
 
-[WEB] = BackendJudge(ErrorRates()).health(["web"], WorkerView(), set(), 0)
+A = ServerName("web", "a")
+VIEW = WorkerView(servers={A: ServerView(Traffic.ACTIVE)})
+[WEB] = BackendJudge(ErrorRates()).health(["web"], VIEW, set(), 0)
 FAILING = {"is_failing": True}
 
 
@@ -35,6 +38,8 @@ FAILING = {"is_failing": True}
         (Responses(5, 5, retried=15), FAILING, 0, "expects TLS"),
         (Responses(5, 5, retried=15), FAILING | {"down": 1}, 0, None),
         (Responses(5, 5), {"failing": ("a",)}, 0, "invalid"),
+        (Responses(5, 5), FAILING | {"backlogged": ("a",)}, 0, None),
+        (Responses(), {"healthy": 0, "serving": 0}, 0, "has no servers"),
     ],
 )
 def test_traffic_has_at_most_the_expected_note(sent, facts, unrouted, expected):
@@ -62,6 +67,22 @@ def test_servers_that_fail_alike_share_a_note(state, code, status, expected):
     [note] = check_notes(failed, config.proxies)
     assert note.text.startswith("web on a and b: ")
     assert expected in note.text
+
+
+@pytest.mark.parametrize(
+    ("ejected", "text"), [(set(), "requests pile up at a"), ({A}, "a ejected for being slow")]
+)
+def test_slow_server_is_a_warning(ejected, text):
+    [web] = BackendJudge(ErrorRates()).health(["web"], VIEW, set(), 0, ejected, Findings(backlogs={A: 40}))
+    assert web.line == ("warning", f"web: 1 of 1 server healthy, {text}")
+
+
+def test_slow_server_and_short_outage_have_notes():
+    findings = Findings({A: Kept.OFF}, backlogs={A: 40}, short_outages={"web": ShortOutage(10, 2, 131)})
+    slow, outage = (note.text for note in finding_notes(findings, 15))
+    assert "40 waiting requests" in slow
+    assert "eject = true" in slow
+    assert outage.startswith("web: 5 s ago, 131 requests failed while no server was up for 2 s; to let")
 
 
 def routing(routes: dict[str, str], password: str = ""):
