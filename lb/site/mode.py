@@ -29,10 +29,11 @@ from lb.haproxy.config.bind import listeners
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parser import DIGEST_VARIABLE, MANAGED_BLOCK_DIGEST_VARIABLE
-from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile, RejectedError
+from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.edit_backup import OnForeignEdit, back_up_edit
 from lb.haproxy.files.fallback_config import FallbackConfig
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.haproxy.process.inspection import files_read_by, master_user
 from lb.haproxy.sync.change_detector import ChangeDetector, ChangeKind, Recovery, has_same_user_lines
 from lb.haproxy.sync.target import SyncTarget

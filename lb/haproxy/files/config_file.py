@@ -1,8 +1,6 @@
-"""Replaces haproxy.cfg atomically, so that no reader ever sees a partly written file.
+"""Owns haproxy.cfg (the *target*), its backups and the last known good copy.
 
-The new content is written to a temporary file in the same directory (the *candidate*), validated by HAProxy,
-and renamed over haproxy.cfg (the *target*). After a crash or on a full disk, readers find either the old file
-or the new file.
+`lb.haproxy.files.swap` replaces the target, by renaming a temporary file (the *candidate*).
 
 A rename can never work if the target is a mount point or the directory is read-only. `ConfigFile.open`
 reports that at startup rather than at the first change. This module knows nothing about members, templates or
@@ -10,21 +8,14 @@ the running HAProxy.
 
 Every file that is written gets the owner and the permissions of the target. The exception is a password in a
 generated target or in any copy: other users lose their access to that file.
-
-Copying the ownership and the permissions covers the owner, the group, the mode, the ACL (acl(5)) and all
-other extended attributes (xattr(7)), such as the SELinux label. If this process may not change the owner or
-group, it adds ACL entries that give the old owner and group the same access, because HAProxy may run as one
-of them.
 """
 
-import errno
 import hashlib
 import logging
 import os
 import re
 import stat
-import struct
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from time import gmtime, strftime
@@ -33,14 +24,13 @@ from gossip.errors import ConfigError, is_transient, os_reason
 from gossip.system.atomic_file import path_exists
 from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
+from lb.haproxy.files.permissions import copy_permissions, hide_from_others
+from lb.haproxy.files.swap import MAX_CONFIG_BYTES, MayReplace, swap
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
-from lb.system.file_watch import is_being_written
 
 log = logging.getLogger("lb")
 
-MAX_CONFIG_BYTES = 4 * 1024 * 1024
-"""A thousand servers take about 100 kB, so a larger file indicates a broken template."""
 NEW_FILE_MODE = 0o640
 GOOD_NAME = ".lb.good"
 MAX_COPIES = 100
@@ -52,20 +42,6 @@ _SECRET = re.compile(rb"(password|stats\s+auth|dynamic-cookie-key(?! %s\n))[ \t]
 """Matches a line with a secret. The built-in template's cookie key is public."""
 _BACKUP_SUFFIX = r"\.[a-z]+-\d{8}T\d{6}Z(-\d+)?"
 
-ACCESS_LIST = "system.posix_acl_access"
-_COMPUTED_ATTRIBUTES = frozenset(("security.ima", "security.evm"))
-"""Attributes that the kernel computes from the content or from other attributes. They are not copied."""
-_NOT_PERMITTED = frozenset((errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.EINVAL))
-_VERSION = struct.pack("<I", 2)
-_ENTRY = struct.Struct("<HHI")  # tag, permission bits, user or group ID
-_OWNER, _USER, _GROUP, _NAMED_GROUP, _MASK, _OTHER = 0x01, 0x02, 0x04, 0x08, 0x10, 0x20
-_MASKED = (_USER, _GROUP, _NAMED_GROUP)
-_NO_ID = 0xFFFFFFFF  # for entries without a user or group
-_READ, _ALL = 0o4, 0o7
-
-_Entries = dict[tuple[int, int], int]
-"""The permission bits of an ACL without its mask, by tag and user or group ID."""
-
 
 class RejectedError(SwapError):
     """The candidate is too large, or HAProxy rejected it. The target is unchanged."""
@@ -73,10 +49,6 @@ class RejectedError(SwapError):
 
 class ValidationTimeoutError(RejectedError):
     """The validation did not finish in time, so the candidate may well be valid."""
-
-
-class ChangedError(SwapError):
-    """Another process changed the target during the swap. The target has that process's content."""
 
 
 class ConfigFile:
@@ -190,39 +162,21 @@ class ConfigFile:
             self._validate(candidate, shown_as)
         return self._validator.warnings
 
-    def swap(
-        self,
-        content: bytes,
-        *,
-        may_replace: Collection[bytes | None] | None = None,
-        should_validate: bool = True,
-    ) -> bool:
+    def swap(self, content: bytes, *, may_replace: MayReplace = None, should_validate: bool = True) -> bool:
         """Replace the target with `content`. Return False if the target already has that content.
-
-        Args:
-            content: the new configuration.
-            may_replace: the contents that may be overwritten, where an item None stands for a missing file.
-                By default, any content may be overwritten.
-            should_validate: whether to validate `content` with HAProxy first.
 
         Raises:
             RejectedError: `content` is invalid. Nothing was changed.
-            ChangedError: the target's content is not in `may_replace`, or changed right after the swap.
-            SwapError: a system call failed, or the rest of a write in progress would be lost.
+            SwapError: `lb.haproxy.files.swap.swap` has failed.
         """
         self.write_script_of(content)
         if self.read() == content:
             return False
-        with self.files.candidate(self.target.name, _within_limit(content)) as candidate:
-            if should_validate:
-                self._validate(candidate)
-            if self.read_sibling(candidate.name) != content:
-                reason = "differs from what was written to it: another process is changing it"
-                raise SwapError(f"{candidate} {reason}")
-            self._require_unedited(self.target, may_replace)
-            self._replace(candidate, may_replace)
-        if self.read() != content:
-            raise ChangedError(f"{self.target} was changed by another process right after the update")
+        validate = self._validate if should_validate else None
+        swap(self.files, self.target, _within_limit(content), validate, may_replace)
+        if self._lost:
+            extra = {"file": self.target, "lost": ",".join(self._lost)}
+            log.warning("this user may not keep all that the file had", extra=extra)
         return True
 
     def write_script_of(self, content: bytes) -> None:
@@ -348,33 +302,6 @@ class ConfigFile:
         if problem is not None:
             raise RejectedError(problem)
 
-    def _require_unedited(self, path: Path, may_replace: Collection[bytes | None] | None) -> None:
-        self.files.check()
-        has_writer = may_replace is not None and is_being_written(path)  # it may finish after the read
-        if may_replace is not None and self.read_sibling(path.name) not in may_replace:
-            raise ChangedError(f"{self.target} was changed by another process during the update")
-        if has_writer:
-            raise SwapError(f"another process is still writing {self.target}")
-
-    def _replace(self, candidate: Path, may_replace: Collection[bytes | None] | None) -> None:
-        try:
-            # An exchange keeps the old file, which may have been edited since the check. NFS cannot do it.
-            if may_replace is not None and self.files.exchange(candidate.name, self.target.name):
-                try:
-                    if path_exists(candidate):  # on Docker Desktop's bind mounts, an exchange only renames
-                        self._require_unedited(candidate, may_replace)
-                except SwapError:
-                    self.files.rename(candidate.name, self.target.name)
-                    raise
-                self.files.sync()
-            else:
-                self.files.rename(candidate.name, self.target.name)
-        except OSError as error:
-            raise SwapError(f"cannot rename {candidate} to {self.target}: {error.strerror}") from error
-        if self._lost:
-            extra = {"file": self.target, "lost": ",".join(self._lost)}
-            log.warning("this user may not keep all that the file had", extra=extra)
-
     def _read_optional(self, name: str) -> bytes | None:
         """Return the content of an optional file. If it is unreadable, log a warning and return None."""
         try:
@@ -419,113 +346,3 @@ def _within_limit(content: bytes) -> bytes:
 def content_digest(content: bytes) -> str:
     """Return the sha256 of the whole content, in hex."""
     return hashlib.sha256(content).hexdigest()
-
-
-def copy_permissions(old: int, new: int) -> tuple[str, ...]:
-    """Copy ownership and permissions from descriptor `old` to `new`, which must be fully written.
-
-    Returns:
-        What this process was not permitted to copy: "owner", "group", or names of attributes.
-
-    Raises:
-        OSError: the old owner and group could not be given access.
-    """
-    wanted = os.fstat(old)
-    attributes = _attributes(old)
-    acl = attributes.pop(ACCESS_LIST, None)
-    # Set the ACL and mode before the owner. Afterwards, setting them would need another capability.
-    _set_acl(new, acl)
-    os.fchmod(new, stat.S_IMODE(wanted.st_mode))
-    lost = _change_owner(new, wanted)
-    if lost:
-        os.setxattr(new, ACCESS_LIST, _acl_for_old_owner(acl, wanted, lost))
-    present = _attributes(new)
-    for name, value in attributes.items():
-        if present.get(name) != value:
-            try:
-                os.setxattr(new, name, value)
-            except OSError as error:
-                if error.errno not in _NOT_PERMITTED:
-                    raise
-                lost.append(name)
-    return tuple(lost)
-
-
-def hide_from_others(file: int, *, reader: int) -> bool:
-    """Take all access to the descriptor `file` away from other users, except reading by the user `reader`.
-
-    Return False, and take nothing away, if this process or the file system cannot do that.
-    """
-    found = os.fstat(file)
-    try:
-        if reader != found.st_uid:
-            entries = _entries(_attributes(file).get(ACCESS_LIST), found.st_mode)
-            entries[_USER, reader] = entries.get((_USER, reader), 0) | _READ
-            os.setxattr(file, ACCESS_LIST, _encode(entries))
-        os.fchmod(file, stat.S_IMODE(os.fstat(file).st_mode) & ~stat.S_IRWXO)
-    except OSError:
-        return False
-    return True
-
-
-def _attributes(file: int) -> dict[str, bytes]:
-    with suppress(OSError):  # the file system has no extended attributes, or they are being changed
-        names = set(os.listxattr(file)) - _COMPUTED_ATTRIBUTES
-        return {name: os.getxattr(file, name) for name in names}
-    return {}
-
-
-def _set_acl(file: int, acl: bytes | None) -> None:
-    if acl is not None:
-        os.setxattr(file, ACCESS_LIST, acl)
-        return
-    with suppress(OSError):  # the file has an ACL only if it inherited the directory's default ACL
-        os.removexattr(file, ACCESS_LIST)
-
-
-def _change_owner(file: int, wanted: os.stat_result) -> list[str]:
-    """Set the owner and group. Return those of "owner" and "group" that this process may not set."""
-    current = os.fstat(file)
-    lost = []
-    for name, has, wants, ids in (
-        ("group", current.st_gid, wanted.st_gid, (-1, wanted.st_gid)),
-        ("owner", current.st_uid, wanted.st_uid, (wanted.st_uid, -1)),
-    ):
-        if has != wants:
-            try:
-                os.fchown(file, *ids)
-            except PermissionError:
-                lost.append(name)
-    return lost
-
-
-def _acl_for_old_owner(acl: bytes | None, wanted: os.stat_result, lost: list[str]) -> bytes:
-    """Return an ACL that gives the old owner and group the access that they had."""
-    entries = _entries(acl, wanted.st_mode)
-    if "owner" in lost:
-        entries[_USER, wanted.st_uid] = entries[_OWNER, _NO_ID]
-    if "group" in lost:
-        named = (_NAMED_GROUP, wanted.st_gid)
-        entries[named] = entries.get(named, 0) | entries[_GROUP, _NO_ID]
-        entries[_GROUP, _NO_ID] = 0
-    return _encode(entries)
-
-
-def _entries(acl: bytes | None, mode: int) -> _Entries:
-    """Return the permissions that `acl`, or else `mode`, grants."""
-    if acl is None:
-        shifts = {_OWNER: 6, _GROUP: 3, _OTHER: 0}
-        return {(tag, _NO_ID): mode >> shift & _ALL for tag, shift in shifts.items()}
-    entries = {(tag, qualifier): bits for tag, bits, qualifier in _ENTRY.iter_unpack(acl[len(_VERSION) :])}
-    mask = entries.pop((_MASK, _NO_ID), _ALL)
-    return {key: bits & mask if key[0] in _MASKED else bits for key, bits in entries.items()}
-
-
-def _encode(entries: _Entries) -> bytes:
-    """Return the ACL that grants `entries`, with a mask that takes nothing away."""
-    mask = 0
-    for (tag, _), bits in entries.items():
-        if tag in _MASKED:
-            mask |= bits
-    rows = sorted({**entries, (_MASK, _NO_ID): mask}.items())
-    return _VERSION + b"".join(_ENTRY.pack(tag, bits, qualifier) for (tag, qualifier), bits in rows)

@@ -40,7 +40,8 @@ from lb.haproxy.api.client import Sockets
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError, UnreachableError
 from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.files.config_file import ChangedError, RejectedError, ValidationTimeoutError, content_digest
+from lb.haproxy.files.config_file import RejectedError, ValidationTimeoutError, content_digest
+from lb.haproxy.files.swap import ChangedError
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import Recovery
 from lb.haproxy.sync.freeze import Freeze, read_freeze, remove_freeze, write_freeze
@@ -250,7 +251,7 @@ class ConfigApplier:
     async def run(self) -> None:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
-        await target.running.read_good()  # during a freeze, no round tells which configuration runs
+        await target.running.restore_current()  # during a freeze, no round tells which configuration runs
         monitor = WorkerMonitor(
             target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )

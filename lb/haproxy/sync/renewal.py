@@ -3,7 +3,8 @@
 haproxy.cfg is swapped first, so that a restart of HAProxy serves the new certificates. gossip-lb may crash
 after any later step, so the steps have this order:
 
-1. Record the coming configuration and certificate files.
+1. Record the digests of the new configuration and certificate files as *coming*. A restarted gossip-lb
+   recognizes an interrupted renewal by that record.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
 3. Make the worker report the new digest, and record that the renewal is complete.
 """
@@ -38,7 +39,7 @@ class Renewal(Struct, frozen=True):
     running: ParsedConfig
     desired: ParsedConfig
     replacements: list[Replacement]
-    loaded: Loaded
+    loaded: Loaded  # the worker, and the certificate files that it has before the renewal
     files_digest: str  # of all certificate files that `desired` names
 
 
@@ -48,21 +49,29 @@ class Renewer:
     def __init__(
         self, haproxy: HAProxy, running: RunningConfig, files: CertificateFiles, find: FindRenewal
     ) -> None:
-        self._haproxy, self._running, self._files, self._find = haproxy, running, files, find
+        self._haproxy = haproxy
+        self._running = running
+        self._files = files
+        self._find = find
         self._failed: WorkerIdentity | None = None  # the worker that needs a reload after a failed renewal
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> Renewal | None:
         """Return the renewal that makes the worker of `table` run `desired`, or None if there is none."""
-        running, is_trusted = await self._running.identify(table) or (desired, False)
-        if not is_trusted or table.worker == self._failed or not may_be_renewal(running, desired):
+        shown = await self._running.track_worker(table)
+        if shown is None or not shown.is_trusted:
+            return None  # only a reload makes the worker's configuration known
+        running = shown.config
+        if table.worker == self._failed or not may_be_renewal(running, desired):
             return None
         # Read before the comparison, so that a later change of the operator's own files causes a reload.
         digest = await self._files.digest(desired.content)
         loaded = await self._files.loaded_with(table.worker, running.content)
         if digest is None or loaded is None:
             return None
-        is_certain = not loaded.coming
-        found = await trio.to_thread.run_sync(self._find, running.content, desired.content, is_certain)
+        are_certificates_known = not loaded.coming  # an interrupted renewal may have replaced any of them
+        found = await trio.to_thread.run_sync(
+            self._find, running.content, desired.content, are_certificates_known
+        )
         return None if found is None else Renewal(running, desired, found, loaded, digest)
 
     async def perform(self, renewal: Renewal) -> bool:

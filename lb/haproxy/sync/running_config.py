@@ -14,6 +14,7 @@ restart of gossip-lb needs no reload.
 import logging
 from collections.abc import Collection
 from enum import Enum, auto
+from typing import NamedTuple
 
 import trio
 from msgspec import Struct
@@ -49,6 +50,13 @@ class Mismatch(Struct, frozen=True):
 
     kind: MismatchKind
     description: str
+
+
+class WorkerConfig(NamedTuple):
+    """The configuration whose digest a worker reports, and whether the worker is trusted to run it."""
+
+    config: ParsedConfig
+    is_trusted: bool
 
 
 class RunningConfig:
@@ -92,15 +100,15 @@ class RunningConfig:
         variables = {config.digest_variable for config in (desired, *self._recent)}
         return await runtime.table(backends, sorted(variables))
 
-    async def mismatch(self, config: ParsedConfig, table: ServerTable) -> Mismatch | None:
-        """Return None if the worker of `table` is known to run `config`, which need not have a digest."""
+    async def verify(self, config: ParsedConfig, table: ServerTable) -> Mismatch | None:
+        """Try to `establish_trust` that the worker of `table` runs `config`. Return what differs, or None."""
         if config.digest is not None and not _shows(table, config):
             shown = table.digest(config.digest_variable) or "none"
             description = f"it shows digest {shown[:SHORT_DIGEST]} instead of {config.digest[:SHORT_DIGEST]}"
             return Mismatch(MismatchKind.DIGEST, description)
         if table.worker == self._broken:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
-        if not await self.is_trusted(config.content, table.worker):
+        if not await self.establish_trust(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
         difference = await self._haproxy.compare(config, table, await self.removed())
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
@@ -109,8 +117,8 @@ class RunningConfig:
         """Return the servers that the worker may still have, although its configuration lacks them."""
         return frozenset((await self._store.read()).retired)
 
-    async def identify(self, table: ServerTable) -> tuple[ParsedConfig, bool] | None:
-        """Return the configuration whose digest `table` has, and whether its worker is trusted with it.
+    async def track_worker(self, table: ServerTable) -> WorkerConfig | None:
+        """Find the configuration whose digest `table` has, keep it among the recent ones, and return it.
 
         Return None if no recent configuration has that digest, or if only a reload can repair the worker.
         """
@@ -120,16 +128,16 @@ class RunningConfig:
         # An operator's edit has the digest of the file that it began as, so there may be several.
         shown = [config for config in known if config is not None and _shows(table, config)]
         for config in shown:
-            if await self.is_trusted(config.content, table.worker):
+            if await self.establish_trust(config.content, table.worker):
                 self.note_file(config)
-                return config, True
+                return WorkerConfig(config, is_trusted=True)
         if not shown:
             return None
         self.note_file(shown[0])
-        return shown[0], False
+        return WorkerConfig(shown[0], is_trusted=False)
 
-    async def is_trusted(self, content: bytes, worker: WorkerIdentity | None) -> bool:
-        """Return whether `worker` is known to have loaded `content`, or to have been updated to it."""
+    async def establish_trust(self, content: bytes, worker: WorkerIdentity | None) -> bool:
+        """Record that `worker` runs `content` if its start time proves that. Return whether it is trusted."""
         if worker is None or worker == self._broken:
             return False
         if (await self._store.read()).is_about(worker, content):
@@ -179,11 +187,12 @@ class RunningConfig:
     async def read_good(self) -> ParsedConfig | None:
         """Return the stored configuration that a worker was last seen to run, even by a previous run."""
         content = await trio.to_thread.run_sync(self._file.read_good)
-        if not content:
-            return None
-        good = await self.parse(content)
+        return await self.parse(content) if content else None
+
+    async def restore_current(self) -> None:
+        """At a start, assume that the worker runs the stored configuration, until a comparison says more."""
+        good = await self.read_good()
         self.current = self.current or good
-        return good
 
     async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""

@@ -102,7 +102,7 @@ class SyncTarget:
         self, desired: ParsedConfig, *, is_full: bool
     ) -> tuple[ServerTable, Mismatch | None]:
         table = await self.running.snapshot(desired, None if is_full else ())
-        mismatch = await self.running.mismatch(desired, table)
+        mismatch = await self.running.verify(desired, table)
         if not is_full and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
             return await self._compare_worker(desired, is_full=True)  # the difference may be gone by now
         return table, mismatch
@@ -132,7 +132,7 @@ class SyncTarget:
         content = config.content
         # The reload has its own timeout. If it were cancelled here, HAProxy would continue with it anyway.
         with trio.CancelScope(shield=True):
-            must_reload |= not await self.running.is_trusted(content, await self.haproxy.identity())
+            must_reload |= not await self.running.establish_trust(content, await self.haproxy.identity())
             # Read before the reload, so that a renewal during the reload causes another reload.
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:

@@ -12,8 +12,9 @@ from pathlib import Path
 import msgspec
 
 from gossip.errors import ConfigError
-from lb.haproxy.files.config_file import MAX_CONFIG_BYTES, ConfigFile
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import read_from_disk
+from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.table_key import keys_of
 from lb.haproxy.takeover.import_settings import SETTINGS, Carried, ImportResult, Loss, import_settings

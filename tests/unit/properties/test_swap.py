@@ -17,9 +17,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from gossip.errors import ConfigError
 from gossip.system.atomic_file import overwrite_file, replace_file
 from lb.haproxy.files import history
-from lb.haproxy.files.config_file import ChangedError, ConfigFile, RejectedError, hide_from_others
+from lb.haproxy.files.config_file import ConfigFile, RejectedError
 from lb.haproxy.files.edit_backup import back_up_edit
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.files.permissions import hide_from_others
+from lb.haproxy.files.swap import ChangedError
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer

@@ -6,7 +6,7 @@ from gossip.agent.config.sources import load_config
 from gossip.cli.main import run as run_gossip
 from gossip.errors import ConfigError
 from lb.cli import run as run_lb
-from lb.haproxy.files.config_file import MAX_CONFIG_BYTES
+from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.settings.loader import conflict_warnings, load_lb_config
 
 TLS_FRONTEND = '[[lb.haproxy.frontends]]\nbinds = [":80", ":443 ssl crt /etc/site.pem"]\n'

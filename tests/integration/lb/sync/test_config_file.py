@@ -14,12 +14,8 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.files.config_file import (
-    GOOD_NAME,
-    MAX_CONFIG_BYTES,
-    ConfigFile,
-    RejectedError,
-)
+from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile, RejectedError
+from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.haproxy.process.validate import Validator
 from lb.state_files import directory as directories
 from lb.state_files.directory import SwapError

@@ -10,7 +10,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from lb.haproxy.files.config_file import ACCESS_LIST, ConfigFile, copy_permissions, hide_from_others
+from lb.haproxy.files.config_file import ConfigFile
+from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
 
 ACCEPT = Validator(("true", "{file}"))

@@ -69,7 +69,7 @@ def table_with_digest(config, worker=WORKER):
 async def test_digest_alone_identifies_the_newest_matching_file_without_trust(running, config, edited):
     running.note_file(config)
     running.note_file(edited)
-    found, is_trusted = await running.identify(table_with_digest(config))
+    found, is_trusted = await running.track_worker(table_with_digest(config))
     assert found == edited
     assert not is_trusted
 
@@ -78,37 +78,37 @@ async def test_recorded_start_identifies_the_file_that_the_worker_has_loaded(run
     running.note_file(config)
     running.note_file(edited)
     await running.record_start(WORKER, config.content)
-    found, is_trusted = await running.identify(table_with_digest(config))
+    found, is_trusted = await running.track_worker(table_with_digest(config))
     assert found == config
     assert is_trusted
 
 
 async def test_trust_outlasts_a_restart(running, restart, config):
     await running.record_start(WORKER, config.content)
-    assert await restart().mismatch(config, table_with_digest(config)) is None
+    assert await restart().verify(config, table_with_digest(config)) is None
 
 
 async def test_trust_covers_no_edited_file(running, config, edited):
     await running.record_start(WORKER, config.content)
-    mismatch = await running.mismatch(edited, table_with_digest(config))
+    mismatch = await running.verify(edited, table_with_digest(config))
     assert mismatch.kind is MismatchKind.UNTRUSTED
 
 
 async def test_trust_covers_no_other_worker(running, config):
     await running.record_start(WORKER, config.content)
-    mismatch = await running.mismatch(config, table_with_digest(config, OTHER_WORKER))
+    mismatch = await running.verify(config, table_with_digest(config, OTHER_WORKER))
     assert mismatch.kind is MismatchKind.UNTRUSTED
-    assert not await running.is_trusted(config.content, worker=None)
+    assert not await running.establish_trust(config.content, worker=None)
 
 
 async def test_failed_update_ends_the_trust(running, config):
     await running.record_start(WORKER, config.content)
     running.note_file(config)
     running.distrust(WORKER)
-    mismatch = await running.mismatch(config, table_with_digest(config))
+    mismatch = await running.verify(config, table_with_digest(config))
     assert "did not complete" in mismatch.description
-    assert await running.identify(table_with_digest(config)) is None
-    assert not await running.is_trusted(config.content, WORKER)
+    assert await running.track_worker(table_with_digest(config)) is None
+    assert not await running.establish_trust(config.content, WORKER)
 
 
 async def test_interrupted_update_is_trusted_on_both_sides_but_not_in_a_new_worker(site, file, restart):
@@ -118,11 +118,11 @@ async def test_interrupted_update_is_trusted_on_both_sides_but_not_in_a_new_work
     await store.update(retired=(SERVER,))
     await running.begin_update(b"new")
     await store.update()  # stores what `begin_update` has staged
-    assert await restart().is_trusted(b"old", WORKER)
-    assert await restart().is_trusted(b"new", WORKER)
+    assert await restart().establish_trust(b"old", WORKER)
+    assert await restart().establish_trust(b"new", WORKER)
 
     await running.record_start(OTHER_WORKER, b"old")
-    assert not await restart().is_trusted(b"new", OTHER_WORKER)
+    assert not await restart().establish_trust(b"new", OTHER_WORKER)
     assert read_record(file).retired == ()
 
 
@@ -135,20 +135,20 @@ def worker_started_at(timestamp):
 
 async def test_worker_that_started_clearly_after_the_last_change_has_read_the_file(site, restart):
     worker = worker_started_at(time.time() + 3600)
-    assert not await restart().is_trusted(b"first", worker)  # the file does not exist yet
+    assert not await restart().establish_trust(b"first", worker)  # the file does not exist yet
 
     site.config.write_bytes(b"first")
-    assert not await restart().is_trusted(b"second", worker)
-    assert await restart().is_trusted(b"first", worker)
+    assert not await restart().establish_trust(b"second", worker)
+    assert await restart().establish_trust(b"first", worker)
 
     site.config.write_bytes(b"second")
-    assert await restart().is_trusted(b"first", worker)  # the previous step has recorded the worker
+    assert await restart().establish_trust(b"first", worker)  # the previous step has recorded the worker
 
 
 async def test_worker_that_started_within_the_margin_may_have_read_an_older_file(site, running):
     site.config.write_bytes(b"first")
     worker = worker_started_at(site.config.stat().st_ctime + START_MARGIN)
-    assert not await running.is_trusted(b"first", worker)
+    assert not await running.establish_trust(b"first", worker)
 
 
 async def test_start_of_a_missing_process_or_of_another_program_proves_nothing():
@@ -162,16 +162,16 @@ async def test_start_of_a_missing_process_or_of_another_program_proves_nothing()
 
 async def test_mismatch_names_the_digest_that_the_worker_reports(site, running, config):
     desired = parse_config(site.content({"a": 1}))
-    other_digest = await running.mismatch(desired, table_with_digest(config))
+    other_digest = await running.verify(desired, table_with_digest(config))
     assert f"digest {config.digest[:12]} instead" in other_digest.description
-    no_digest = await running.mismatch(desired, ServerTable("Pid: 7", {}, None))
+    no_digest = await running.verify(desired, ServerTable("Pid: 7", {}, None))
     assert "digest none" in no_digest.description
 
 
 async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, running):
     desired = parse_config(site.content({"a": 1}))
     await running.record_start(WORKER, desired.content)
-    mismatch = await running.mismatch(desired, table_with_digest(desired))
+    mismatch = await running.verify(desired, table_with_digest(desired))
     assert mismatch.kind is MismatchKind.SERVERS
 
 
@@ -183,11 +183,11 @@ async def test_newer_files_displace_the_oldest_file_but_not_the_workers(site, ru
     newer_files = [parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 1)]
     for newer in newer_files:
         running.note_file(newer)
-        assert await running.identify(table_with_digest(config)) == (config, is_trusted)
+        assert await running.track_worker(table_with_digest(config)) == (config, is_trusted)
 
     displaced, kept = newer_files[:2]
-    assert await running.identify(table_with_digest(displaced)) is None
-    assert await running.identify(table_with_digest(kept)) == (kept, False)
+    assert await running.track_worker(table_with_digest(displaced)) is None
+    assert await running.track_worker(table_with_digest(kept)) == (kept, False)
     assert await running.parse(config.content) is config
 
 
@@ -225,7 +225,7 @@ async def test_unusable_record_file_is_logged_and_does_not_affect_the_other(
 async def test_last_good_configuration_is_known_after_a_restart(running, restart, config):
     assert await running.read_good() is None
     await restart().save_as_good(config)
-    await running.identify(table_with_digest(config))
+    await running.restore_current()
     assert running.current.content == config.content
 
 
