@@ -6,7 +6,6 @@ import os
 import re
 import signal
 import tomllib
-from functools import partial
 
 from tests.e2e.busy import application
 from tests.e2e.busy.changes import reloading, write_certificate
@@ -87,10 +86,13 @@ class Installation:
 
     def wait_until_applied(self):
         """Wait until the worker runs haproxy.cfg. On HAProxy 2.6, a new server has no cookie before that."""
-        digest = partial(re.search, r"setenv \w+ (\w{64})")
-        self._wait(
-            lambda: digest(self.balancer.config.read_text())[1] in self.balancer.ask_haproxy("show env")
-        )
+
+        def digests():
+            return set(
+                json.loads(self.balancer.command("status", "--format=json").stdout)["digests"].values()
+            )
+
+        self._wait(lambda: len(digests()) == 1)
 
     def start_application(self, host):
         host.serve(*application.command(host.address, *self._ports[host]))
