@@ -31,8 +31,12 @@ NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn
 NOT_STICKY_ACL = "lb.not_sticky"
 _OWN_TEXTS = (BACKEND_ACTION, LIMITS_ACTION, WILL_WAIT_ACTION, HAS_NO_SERVER, NOT_STICKY_ACL)
 _CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"
-_CONVERSION = (".if version_atleast(3.1.1)", f"{_CONVERSION_KEYWORD} pre-3.1-bug", ".endif")
-"""Without this setting, HAProxy warns about every script. Its default value changes no other script."""
+_CONVERSION = (
+    "# This is HAProxy's default. Unless it is stated, HAProxy warns about every script.",
+    ".if version_atleast(3.1.1)",
+    f"{_CONVERSION_KEYWORD} pre-3.1-bug",
+    ".endif",
+)
 _STATE_FETCH = re.compile(
     r"\b(?:(?:nbsrv|be_conn_free|connslots)\b(?:\((?P<counted>[^)]*))?|(?P<one>srv_is_up)\((?:([^/)]*)/)?)"
 )
@@ -69,6 +73,7 @@ def global_lines(directory: str, keywords: Container[str]) -> tuple[str, ...]:
     """Return the lines that load the script from `directory`. The operator's lines start with `keywords`."""
     has_conversion = _CONVERSION_KEYWORD in keywords
     return (
+        "# wait_for_server: a Lua script holds requests while their backend has no server.",
         ".if !feature(LUA)",
         '.alert "wait_for_server needs an HAProxy with Lua: install such a build, or remove the setting"',
         ".endif",

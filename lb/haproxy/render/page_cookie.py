@@ -31,13 +31,15 @@ def page_rules(cookie: str) -> Iterator[str]:
     is_page, is_balanced = "{ var(txn.lb_page) -m found }", "{ var(txn.lb_page_balanced) -m found }"
     yield "# page_cookie: pages are balanced, and other requests go to the server of the client's last page."
     yield "http-request set-var(txn.lb_page) int(1) if { req.fhdr(accept) -i -m sub text/html }"
+    yield "# An iframe, or a page that arrives while the last page is still loading, follows the cookie too."
     # An iframe can also load after the marker has expired. Browsers identify iframes only over HTTPS.
     is_loading, is_iframe = f"{{ req.cook({marker}) -m found }}", "{ req.hdr(sec-fetch-dest) iframe }"
     yield f"http-request set-var(txn.lb_page_balanced) int(1) if {is_page} !{is_loading} !{is_iframe}"
     yield f"http-request set-var(txn.lb_page_server) req.cook({cookie}) unless {is_balanced}"
-    # A client must not choose the waiting listener, either by its name or by its ID after a "#".
+    yield "# A cookie must not choose the hidden server of wait_for_server, by its name or by its ID."
     names_listener = f"{{ var(txn.lb_page_server) -m beg {WAIT_NAME} '#' }}"
     yield f"http-request unset-var(txn.lb_page_server) if {names_listener}"
+    yield "# A page's response names its server in the cookie, and marks the time in which the page loads."
     is_https_page = f"{is_page} {{ ssl_fc }} || {is_page} {{ req.hdr(x-forwarded-proto) -i https }}"
     yield f"http-request set-var-fmt(txn.lb_page_secure) '; Secure' if {is_https_page}"
     add, is_from_server = "http-response add-header Set-Cookie", f"!{{ srv_name -m str {WAIT_NAME} }}"

@@ -104,6 +104,10 @@ class TemplateVariables(Struct, frozen=True):
             rules += page_rules(own_cookie)
             last_rules.append(PAGE_SERVER_RULE)
         resilience = additions.resilience.get(backend.name, Resilience())
+        if resilience.cookie_rules:
+            rules.append(
+                "# If an old worker reroutes a client (see use-server), an old date renews the cookie."
+            )
         rules += resilience.cookie_rules
         # A request that has waited skips the later rules, which it has passed already.
         rules += (*waiting.lines, *auth_rules(backend.name, settings.basic_auth, settings.basic_auth_paths))
@@ -157,10 +161,11 @@ def _global_defaults(config: RenderConfig) -> Iterator[str]:
     """Yield the lines of ``global`` that depend on other settings. The operator's lines follow them."""
     keywords = {line.split()[0] for line in config.global_lines}
     if keywords.isdisjoint(("maxconn", "ulimit-n", "fd-hard-limit")):
-        # HAProxy before 3.0 sizes its tables by the descriptor limit, which can be a billion in a container.
+        yield "# HAProxy sizes its tables by the descriptor limit, which can be a billion in a container."
         yield "fd-hard-limit 1048576"
     if config.https is not None or any(has_tls(bind) for _, bind in config.binds(())):
-        yield "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"  # all with forward secrecy
+        yield "# HTTPS: allow only ciphers with forward secrecy."
+        yield "ssl-default-bind-ciphers ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
     if config.is_set("close_spread_time"):
         yield f"close-spread-time {config.close_spread_time}"
     if config.has_waits:

@@ -16,11 +16,13 @@ ERRORS = ("502", "503", "504")
 SHARED_LINES = (
     "# wait_for_server: requests wait here, and then pass their backend a second time.",
     "mode http",
-    "# The first pass enforces the client's timeouts.",
+    "# The first pass enforces the timeouts, so these have HAProxy's maximum.",
     *(f"timeout {name} 24d" for name in ("client", "connect", "server")),
     "option abortonclose",
+    "# The IDs of the waiting requests whose clients are still connected.",
     "stick-table type string len 36 size 100k expire 1s store conn_cur",
-    "unique-id-format %[var(txn.lb_wait)]",  # the deadline, for a request that waits again
+    "# After a reload, this takes a waiting request's deadline to the new worker.",
+    "unique-id-format %[var(txn.lb_wait)]",
     "# Mark the errors that HAProxy has made, so that the first pass can use its frontend's pages.",
     f"http-after-response set-header {ERROR_HEADER} %ST",
     f"http-after-response del-header {ERROR_HEADER} if {{ var(txn.lb_responded) -m found }} || "
@@ -45,9 +47,12 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the lines that receive and hold a request of `proxy`, and prepare its second pass."""
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
+    yield "# Each backend has a local socket with its name. The script gets the frontends' own maxconn"
+    yield "# values, if any, and holds a request until a server is UP or the milliseconds have passed."
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
+    yield "# Do not retry a request that the first pass may retry, or that must not run twice."
     yield from _retry_rules(proxy, listener, is_backend)
     yield from wait_cookie.restore_in_request(proxy, is_backend)
 

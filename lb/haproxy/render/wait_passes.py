@@ -38,31 +38,34 @@ _NEEDS_NO_SERVER = re.compile(
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
-    yield f"# wait_for_server: a backup server leads to {WAIT_NAME}."
+    yield f"# wait_for_server: while no server is UP, a backup server takes requests to {WAIT_NAME}."
+    yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield from abort_option(proxy)
     yield _backup_server(proxy, listener.socket)
-    yield "# Prepare a request that will wait. Its second pass skips all later request rules."
+    yield "# A request will wait if only the backup server is usable."
     yield from _request_rules(proxy, listener)
-    yield "# Give a request that has waited the same response as any other request."
+    yield "# If HAProxy itself has failed the second pass, send this frontend's error page instead."
     yield from _response_rules(proxy)
 
 
 def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
-    # Set the variable that `_WILL_WAIT` tests.
     yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
+        yield "# The script sets lb_no_server if too many requests wait, or if the wait has timed out."
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
-    yield NO_SERVER_RULE  # sends the 503 for ``lb_no_server``
+    yield NO_SERVER_RULE
     yield from wait_cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
-    if can_second_pass_retry(proxy, listener):  # only one pass may retry
+    if can_second_pass_retry(proxy, listener):
+        yield "# Only the second pass retries, so that the attempts do not multiply."
         yield f"http-request disable-l7-retry if {_WILL_WAIT}"
     yield from _remove_first_forwardfor(proxy)
-    yield f"http-request allow if {_SECOND_PASS}"  # the operator's rules have run in the first pass
+    yield "# The second pass skips the later request rules, because the first pass has run them."
+    yield f"http-request allow if {_SECOND_PASS}"
 
 
 def _response_rules(proxy: Proxy) -> Iterator[str]:
@@ -70,7 +73,7 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
     yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
     for status in ERRORS:
         yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
-    # Only a second pass has this variable, which is cheaper to test than `_SECOND_PASS`.
+    yield "# In the second pass, which alone has lb_wait, note that a server has responded."
     yield "http-response set-var(txn.lb_responded) int(1) if { var(txn.lb_wait) -m found }"
     yield from wait_cookie.keep_in_response(proxy)
     yield from _skip_response_rules_in_one_pass(proxy)
@@ -109,12 +112,13 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     """
     if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
         return
-    # A sticky client can still reach a draining server. So reject only if no server drains, or if the client
-    # cannot be sticky. HAProxy joins the lines of an ACL with OR.
+    yield "# A cookie can still reach a draining server. This ACL says that the request cannot: either the"
+    yield "# backup server has all free slots, so nothing drains, or no page cookie replaces the default +."
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
         yield f"acl {acl} {HAS_NO_PAGE_SERVER}"
+    yield "# For 100 ms after the script has found too many waiting requests, reject without running Lua."
     is_at_limit = f"{wait_for_server.has_just_rejected(proxy.section.name)} !{{ stopping }}"
     yield f"http-request return status 503 default-errorfiles if {_WILL_WAIT} {is_at_limit} {acl}"
 
@@ -123,6 +127,7 @@ def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the rule that adds the wait to ``timeout server``, because the first pass sees a slow server."""
     timeout = proxy.find("timeout", "server")
     if timeout is not None and seconds_of(timeout.words[-1]) != 0:  # 0 means no timeout
+        yield "# The wait must not count towards the server timeout."
         with_wait = f"be_server_timeout,add({listener.milliseconds})"
         yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
 
@@ -133,6 +138,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     The listener cannot see a disconnect behind an unread request body. So the script ends the wait when the
     first pass stops tracking the ID.
     """
+    yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

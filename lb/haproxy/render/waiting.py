@@ -48,9 +48,14 @@ from lb.haproxy.render.wait_passes import abort_option, backend_lines
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
-DEFAULTS_LINES = (".if !version_atleast(3.0)", "option abortonclose", ".endif")
-"""Early versions notice a closed connection only if the frontend has inherited this option."""
-NO_WAIT_LINES = (DEFAULTS_LINES[0], "no option abortonclose", ".endif")
+_IF_EARLY_VERSION = ".if !version_atleast(3.0)"
+DEFAULTS_LINES = (
+    "# wait_for_server: before HAProxy 3.0, frontends need this option to notice that a client has left.",
+    _IF_EARLY_VERSION,
+    "option abortonclose",
+    ".endif",
+)
+NO_WAIT_LINES = (_IF_EARLY_VERSION, "no option abortonclose", ".endif")
 NEEDS_RESPONSE = "{ req.hdr(upgrade) -m found } || { req.hdr(expect) -m found }"
 """The clients that send their data only after a first response, such as a WebSocket's."""
 

@@ -121,7 +121,7 @@ def test_an_extra_line_is_rejected_or_stays_one_line_of_its_backend(
     except ConfigError:
         return
     plain = render(LbConfig())
-    assert content.count(b"\n") == plain.count(b"\n") + 1
+    assert content.count(b"\n") == plain.count(b"\n") + 2  # the line and its heading
     assert list(map(str, sections(content))) == list(map(str, sections(plain)))
 
 

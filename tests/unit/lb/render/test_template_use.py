@@ -11,7 +11,10 @@ from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import parse_routes
 from tests.unit.lb.render.test_affinity import PLAN, STICKY, WAITS
 
-LOOP = "{% for line in backend.lines %}\n    {{ line|safe }}\n{% endfor %}\n"
+LOOP = (
+    '{% for line in backend.lines %}\n{% if loop.first %}\n    # Your setting "lines".\n{% endif %}\n'
+    "    {{ line|safe }}\n{% endfor %}\n"
+)
 ALLOW_LIST = "http-request deny unless { src 10.0.0.0/8 }"
 RESTRICTED = RenderConfig(backend={"api": BackendSettings(lines=(ALLOW_LIST,))})
 END_OF_DEFAULTS = "{% for line in config.defaults_lines %}"
