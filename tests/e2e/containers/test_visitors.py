@@ -94,6 +94,27 @@ def test_release_that_fails_its_check_gets_no_request(shop, show, lines):
     assert names(shop.site) == old
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("release", "lines", "reason"),
+    [
+        ("redirect-loop", "", "redirects in a loop"),
+        ("missing-files", "RUN rm staticfiles/*.js\n", r"needs /static/site.\w+.js, which returns 404"),
+        ("wrong-hosts", "", "the soak failed: .* were 4xx"),
+    ],
+    ids=["loop", "files", "hosts"],
+)
+def test_release_that_is_unusable_without_any_5xx_stops_at_its_first_container(shop, release, lines, reason):
+    old = names(shop.site)
+    shop.append("Dockerfile", lines)
+    shop.build(release)
+    shop.edit("Dockerfile", lines, "")
+    with shop.visitors(host="shop.example.com") as visitors, pytest.raises(EngineError, match=reason):
+        shop.update("--wait 20s")
+    assert (release in visitors.releases) is ("soak" in reason)
+    assert names(shop.site) == old
+
+
 @pytest.mark.parametrize("cookie", ["page_cookie", "sticky_cookie"], indirect=True)
 @pytest.mark.usefixtures("cookie")
 def test_release_that_fails_only_returning_visitors_stops_beside_an_old_container(shop, show):

@@ -31,13 +31,15 @@ ASSETS = {
 }
 
 settings.configure(
-    ALLOWED_HOSTS=["localhost", "shop.example.com"],
+    ALLOWED_HOSTS=["localhost"] if RELEASE == "wrong-hosts" else ["localhost", "shop.example.com"],
     SECRET_KEY="protects nothing",
-    SECURE_PROXY_SSL_HEADER=("HTTP_X_FORWARDED_PROTO", "https"),
+    SECURE_SSL_REDIRECT=True,
+    SECURE_PROXY_SSL_HEADER=None if RELEASE == "redirect-loop" else ("HTTP_X_FORWARDED_PROTO", "https"),
     CSRF_TRUSTED_ORIGINS=["http://shop.example.com"],
     ROOT_URLCONF=__name__,
     INSTALLED_APPS=["django.contrib.staticfiles"],
     MIDDLEWARE=[
+        *(["django.middleware.security.SecurityMiddleware"] if RELEASE == "redirect-loop" else []),
         "whitenoise.middleware.WhiteNoiseMiddleware",
         "django.middleware.common.CommonMiddleware",
         "django.middleware.csrf.CsrfViewMiddleware",
