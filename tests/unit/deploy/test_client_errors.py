@@ -122,4 +122,4 @@ def test_less_than_a_hundredth_of_the_good_rollouts_is_rejected(hosts, balancing
 
 @pytest.mark.parametrize(("own", "is_extended"), [((3, 25), True), ((0, 4), False), ((0, 1000), False)])
 def test_soak_is_not_extended_for_a_few_4xx_or_for_a_pinned_scanner(own, is_extended):
-    assert soak_for(10, own).has_suspect_client_errors() is is_extended
+    assert soak_for(10, own, (198, 0)).has_suspect_client_errors() is is_extended
