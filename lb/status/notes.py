@@ -22,7 +22,7 @@ MIN_REQUESTS = 10
 NEARLY_ALL = 0.95
 _READ_LOG = "read the application's log"
 _HANGING = (
-    "unless these are long polls, the application hangs, or the network drops large packets; "
+    "the application hangs, or the network drops large packets; "
     "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
 )
 _CLOSING = (
@@ -60,12 +60,14 @@ def _failure_cause(backend: BackendHealth) -> str:
     is_unexplained = is_failing and not has_other_note
     has_responses = sent.total > sent.errors or backend.sends_5xx
     is_hanging = backend.waiting >= MIN_REQUESTS and not has_responses
+    do_requests_last = backend.requests >= max(MIN_REQUESTS, sent.total)
     rules = (
-        (is_hanging, f"{backend.waiting} requests wait, and no response has arrived recently; {_HANGING}"),
+        (is_hanging, f"{backend.waiting} requests get no response; unless they are long polls, {_HANGING}"),
         (backend.excess_delay, "requests queue; add servers or workers, or find out what has become slow"),
         (is_failing and backend.sends_5xx, f"the application itself responds with 5xx; {_READ_LOG}"),
         (is_unexplained and sent.abandoned > sent.errors, f"clients give up waiting; {_HANGING}"),
         (is_unexplained and sent.retried > sent.errors, _CLOSING),
+        (is_unexplained and do_requests_last, f"responses do not finish in time; {_HANGING}"),
         (is_unexplained and sent.errors, _INVALID),
     )
     return next((text for applies, text in rules if applies), "")
