@@ -61,7 +61,7 @@ class BackendHealth(Struct, frozen=True):
         working: the number of serving servers that are not `failing`.
         slow: the number of serving servers whose last health check has timed out.
         from_servers: the sum of the servers' recent counts, without HAProxy's own responses.
-        sends_5xx: whether a server has recently sent a 5xx itself.
+        sending_5xx: the servers that have recently sent a 5xx themselves; only `failing` servers, if any.
         requests: the requests in flight at the servers.
         waiting: the requests at the servers that have no response header yet.
         backlogged: the servers that are far slower than the others, in rotation or ejected, sorted by name.
@@ -85,7 +85,7 @@ class BackendHealth(Struct, frozen=True):
     is_in_maintenance: bool
     has_only_redirects: bool  # every health check that passes gets a redirect
     from_servers: Responses = NO_RESPONSES
-    sends_5xx: bool = False
+    sending_5xx: tuple[str, ...] = ()
     requests: int = 0
     waiting: int = 0
     backlogged: tuple[str, ...] = ()
@@ -214,6 +214,7 @@ class BackendJudge:
         drained, down = states[Traffic.DRAINED] + states[Traffic.MAINTENANCE], states[Traffic.DOWN]
         serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
+        sending_5xx = (each for each in failing or servers if self._rates.has_sent_5xx(each, now))
         is_failing_now = is_http and self._is_failing(name, recent, now)
         return BackendHealth(
             name,
@@ -237,7 +238,7 @@ class BackendJudge:
             is_in_maintenance=is_in_maintenance,
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
             from_servers=from_servers,
-            sends_5xx=any(self._rates.has_sent_5xx(each, now) for each in failing or servers),
+            sending_5xx=tuple(sorted(each.server for each in sending_5xx)),
             requests=sum(server.requests for server in servers.values()),
             waiting=sum(map(self._rates.waiting, servers)),
             backlogged=tuple(sorted(each.server for each in findings.backlogs if each in servers)),

@@ -44,6 +44,7 @@ class NoteKind(StrEnum):
     NO_SERVERS = "no servers"
     SLOW_SERVER = "slow server"
     SHORT_OUTAGE = "short outage"
+    FLAPPING = "flapping"
     UNROUTED = "unrouted"
     CLIENT_ERRORS = "client errors"
     REDIRECTS = "redirects"

@@ -5,31 +5,32 @@ can cause 4xx, and two load balancers may differ on purpose. `lb.status.reporter
 command asks.
 """
 
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gossip.text.phrases import counted, duration_text
 from lb.haproxy.config.proxy import CheckRequest, Proxy
+from lb.policy.error_rate import MIN_ERRORS
 from lb.policy.plan import Server
 from lb.policy.traffic.findings import WAIT_ADVICE, Findings
 from lb.policy.view import Check, CheckState
 from lb.status.backends import KEPT_BECAUSE, BackendHealth, named
 from lb.status.model import NoteKind, NoteRow
+from lb.status.server_history import ServerEvent, ServerState
 
 MAX_NOTES = 20
 MIN_REQUESTS = 10
 """Fewer requests say nothing about the application."""
 NEARLY_ALL = 0.95
+MIN_OUTAGES, OUTAGE_WINDOW = 3, 600.0
+"""A server is flapping if it has gone down so many times within so many seconds."""
 _READ_LOG = "read the application's log"
 _HANGING = (
     "the application hangs, or the network drops large packets; "
     "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
 )
-_CLOSING = (
-    "connections to the servers fail or close without a response; "
-    f"the application expects TLS or another protocol, or its workers crash; {_READ_LOG}"
-)
-_INVALID = "responses are invalid, incomplete or too late; search HAProxy's log for 'request failed'"
+_CLOSING = "connections to the servers fail or close without a response"
+_INVALID = "responses were invalid, incomplete or too late; search HAProxy's log for 'request failed'"
 _CHECK_REMEDIES = {
     "SOCKERR": "check this host's routes, outbound firewall and file descriptor limit",
     "L6RSP": "check that the application serves TLS on that port, with a certificate that HAProxy trusts",
@@ -56,19 +57,23 @@ def _failure_cause(backend: BackendHealth) -> str:
     """Return how the requests at servers in rotation fail, and where to look. Return "" if they succeed."""
     sent = backend.from_servers
     is_failing = backend.is_failing or bool(backend.failing)
+    if is_failing and backend.sending_5xx:
+        return f"the application sends 5xx; read its log on {named(backend.sending_5xx)}"
+    has_successes = sent.total > sent.errors
+    is_hanging = backend.waiting >= MIN_REQUESTS and not has_successes
     has_other_note = backend.down or backend.backlogged
     is_unexplained = is_failing and not has_other_note
-    has_responses = sent.total > sent.errors or backend.sends_5xx
-    is_hanging = backend.waiting >= MIN_REQUESTS and not has_responses
+    is_closing = is_unexplained and sent.retried > sent.errors
     do_requests_last = backend.requests >= max(MIN_REQUESTS, sent.total)
+    lacks_responses = sent.errors >= MIN_ERRORS and not backend.sending_5xx
     rules = (
         (is_hanging, f"{backend.waiting} requests get no response; unless they are long polls, {_HANGING}"),
         (backend.excess_delay, "requests queue; add servers or workers, or find out what has become slow"),
-        (is_failing and backend.sends_5xx, f"the application itself responds with 5xx; {_READ_LOG}"),
         (is_unexplained and sent.abandoned > sent.errors, f"clients give up waiting; {_HANGING}"),
-        (is_unexplained and sent.retried > sent.errors, _CLOSING),
-        (is_unexplained and do_requests_last, f"responses do not finish in time; {_HANGING}"),
-        (is_unexplained and sent.errors, _INVALID),
+        (is_closing and has_successes, f"{_CLOSING}, as after a crash or a restart; {_READ_LOG}"),
+        (is_closing, f"{_CLOSING}; the application expects TLS or another protocol, or crashes; {_READ_LOG}"),
+        (is_unexplained and do_requests_last and sent.errors, f"responses do not finish; {_HANGING}"),
+        (lacks_responses and not has_other_note, f"{sent.errors} recent {_INVALID}"),
     )
     return next((text for applies, text in rules if applies), "")
 
@@ -108,6 +113,19 @@ def finding_notes(findings: Findings, now: float) -> Iterator[NoteRow]:
         yield NoteRow(NoteKind.SHORT_OUTAGE, text, backend)
 
 
+def flapping_notes(events: Iterable[ServerEvent], now: float) -> Iterator[NoteRow]:
+    """Yield a note for each server that keeps going down while it is in rotation."""
+    recent = (each for each in events if each.at > now - OUTAGE_WINDOW)
+    outages = (each for each in recent if each.previous is ServerState.UP and each.state is ServerState.DOWN)
+    for name, count in sorted(Counter(each.server for each in outages).items()):
+        if count >= MIN_OUTAGES:
+            text = (
+                f"{name.backend}: {name.server} went down {count} times in {duration_text(OUTAGE_WINDOW)}; "
+                f"the application may keep crashing or running out of memory: {_READ_LOG}"
+            )
+            yield NoteRow(NoteKind.FLAPPING, text, name.backend)
+
+
 def check_notes(failed: Sequence[tuple[Server, Check]], proxies: Mapping[str, Proxy]) -> Iterator[NoteRow]:
     """Yield one note for all servers of a backend whose health checks have `failed` in the same way."""
     groups: dict[object, list[tuple[Server, Check]]] = defaultdict(list)
@@ -126,12 +144,12 @@ def check_notes(failed: Sequence[tuple[Server, Check]], proxies: Mapping[str, Pr
 
 def _connection_failure(server: Server, check: Check) -> str:
     if check.state is CheckState.REFUSED:
-        cause = f"the host responds, but nothing accepts connections at {server.address}"
-        remedy = "start the application"
+        symptom = f"the host responds, but nothing accepts connections at {server.address}"
+        causes = "the application is stopped, or listens elsewhere"
     else:
-        cause = f"HAProxy cannot connect to {server.address}"
-        remedy = "check the host and its firewall"
-    return f"{cause}; {remedy}, or run 'gossip doctor' on {server.member}"
+        symptom = f"HAProxy cannot connect to {server.address}"
+        causes = "the host is down, a firewall blocks the port, or the application hangs"
+    return f"{symptom}: {causes}; run 'gossip doctor' on {server.member}"
 
 
 def _check_failure(check: Check, request: CheckRequest) -> str:

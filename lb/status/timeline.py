@@ -136,6 +136,11 @@ class Timeline:
         """Return the servers that were recently added, changed or removed."""
         return tuple(_change_row(change, clock) for change in self.changes.latest)
 
+    @property
+    def server_events(self) -> tuple[ServerEvent, ...]:
+        """The latest changes of the servers' states, newest first."""
+        return tuple(self._servers.events)
+
     def event_rows(self, clock: WallClock) -> tuple[ServerEventRow, ...]:
         """Return the recent changes of the servers' states in HAProxy."""
         return tuple(_event_row(event, clock) for event in self._servers.events.copy())

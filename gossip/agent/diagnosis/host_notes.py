@@ -18,7 +18,7 @@ from gossip.errors import LocalProtocolError
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
 from gossip.serf.queries import QueryRequest
-from gossip.system.tcp_listeners import all_listeners
+from gossip.system.tcp_listeners import all_listeners, unaccepted_connections
 from gossip.text.host_port import host_port
 from gossip.text.phrases import listed
 from gossip.wire.address import Address
@@ -37,20 +37,32 @@ async def host_notes(node: SerfNode, queries: QueryRouter, reloader: Reloader | 
     if source_towards(own) == own.host:  # behind NAT, the local listeners prove nothing
         listeners = [(address, port) for address, port, _ in await trio.to_thread.run_sync(all_listeners)]
         unconnected = {port: name for name, report in reports.items() for port in report.unconnected_ports}
-        notes += [listener_note(own, port, name, listeners) for port, name in sorted(unconnected.items())]
+        for port, name in sorted(unconnected.items()):
+            unaccepted = await trio.to_thread.run_sync(unaccepted_connections, port)
+            notes.append(listener_note(own, port, name, listeners, unaccepted))
     sources = {text: name for name, report in reports.items() for text in report.texts}
     notes += [f"at {name}, {text}" for text, name in sources.items() if text not in notes]
     return tuple(filter(None, notes))
 
 
-def listener_note(agent: Address, port: int, balancer: str, listeners: Sequence[Listener]) -> str:
-    """Return why `balancer` cannot connect to `port` on the host of `agent`, which has these `listeners`."""
+def listener_note(
+    agent: Address, port: int, balancer: str, listeners: Sequence[Listener], unaccepted: int = 0
+) -> str:
+    """Return why `balancer` cannot connect to `port` on the host of `agent`, which has these `listeners`.
+
+    `unaccepted` is the number of connections to `port` that wait for the application.
+    """
     failure = f"{balancer} cannot connect to {host_port(agent.host, port)}"
     at_port = [address for address, number in listeners if number == port]
     if any(_accepts_for(address, agent.host) for address in at_port):
+        if unaccepted:
+            return (
+                f"{failure}, because the application does not accept its connections ({unaccepted} wait); "
+                "the application is hung, suspended or overloaded: restart it"
+            )
         return (
             f"{failure}, although the port is open on this host; "
-            f"allow TCP port {port} from {balancer} in the firewall, or check for a hung application"
+            f"allow TCP port {port} from {balancer} in the firewall"
         )
     if at_port:
         return (

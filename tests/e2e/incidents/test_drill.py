@@ -6,6 +6,8 @@ If the variable TRANSCRIPTS names a directory, the commands' output is saved in 
 import os
 import re
 import shutil
+import signal
+import sys
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import suppress
@@ -153,7 +155,7 @@ def misspelt_backend(drill):
     drill.visit()
 
 
-@incident("responses are invalid", Step("lb-1", LOG, "response is invalid, too large"))
+@incident("responses were invalid", Step("lb-1", LOG, "response is invalid, too large"))
 def invalid_headers(drill):
     drill.start(MISTAKE="large header")
     drill.visit()
@@ -244,6 +246,45 @@ def all_processes_crashed(drill):
     drill.visit()
     drill["web-1"].kill_all()
     drill["web-2"].kill_all()
+
+
+def plain_server(host):
+    """Start a web server that is one process with a short accept queue."""
+    (host.folder / "healthz").touch()
+    return host.spawn(sys.executable, "-m", "http.server", str(PORT))
+
+
+def wait_for_server(drill: Drill, state: str) -> None:
+    eventually(lambda: [each["haproxy"] for each in drill.lb.status()["servers"]][1:] == [state])
+
+
+@incident("cannot connect.*application hangs", Step("web-2", DOCTOR, "does not accept its connections"))
+def suspended_application(drill):
+    drill.start(hosts=1)
+    process = plain_server(drill["web-2"].start_agent())
+    wait_for_server(drill, "UP")
+    process.send_signal(signal.SIGSTOP)
+    drill.visit()
+
+
+@incident("web-2 went down . times")
+def crash_loop(drill):
+    drill.start(hosts=1)
+    host, load = drill["web-2"].start_agent(), drill.visit()
+    for _ in range(4):
+        process = plain_server(host)
+        wait_for_server(drill, "UP")
+        load.wait_for(10)
+        process.kill()
+        wait_for_server(drill, "DOWN")
+        load.wait_for(10)
+
+
+@incident("too late", Step("lb-1", LOG, "within timeout_server"))
+def one_page_times_out(drill):
+    drill.start(f'{SETTINGS}[lb.haproxy]\ntimeout_server = "2s"\n')
+    drill.visit(rate=20)
+    drill.visit(path="/3", rate=0.5)
 
 
 def wait_for_output(drill: Drill, step: Step) -> str:

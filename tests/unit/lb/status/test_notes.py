@@ -13,8 +13,9 @@ from lb.policy.plan import Server
 from lb.policy.traffic.findings import Findings, Kept, ShortOutage
 from lb.policy.view import Check, CheckState, Responses, ServerName, ServerView, Traffic, WorkerView
 from lb.status.backends import BackendJudge
-from lb.status.notes import check_notes, finding_notes, traffic_notes
+from lb.status.notes import check_notes, finding_notes, flapping_notes, traffic_notes
 from lb.status.peer_routing import routing_notes, summarize_routing
+from lb.status.server_history import ServerEvent, ServerState
 
 A = ServerName("web", "a")
 VIEW = WorkerView(servers={A: ServerView(Traffic.ACTIVE)})
@@ -25,7 +26,7 @@ FAILING = {"is_failing": True}
 @pytest.mark.parametrize(
     ("sent", "facts", "unrouted", "expected"),
     [
-        (Responses(100, 1, 1, 1, client_errors=94), {"sends_5xx": True, "waiting": 50}, 0, None),
+        (Responses(100, 1, 1, 1, client_errors=94), {"sending_5xx": ("a",), "waiting": 50}, 0, None),
         (Responses(9, client_errors=9), {}, 0, None),
         (Responses(100, client_errors=95), {}, 94, "only 4xx"),
         (Responses(100, client_errors=95), {}, 96, "96 of 196 recent requests got 404"),
@@ -33,9 +34,13 @@ FAILING = {"is_failing": True}
         (Responses(), {"waiting": 9}, 0, None),
         (Responses(5, 5), {"waiting": 10}, 0, "10 requests get no"),
         (Responses(5), {"waiting": 10, "excess_delay": 3}, 0, "requests queue"),
-        (Responses(5, 5), FAILING | {"sends_5xx": True, "waiting": 10}, 0, "itself responds with 5xx"),
+        (Responses(5, 5), FAILING | {"sending_5xx": ("a",), "waiting": 10}, 0, "5xx; read its log on a"),
         (Responses(abandoned=20), FAILING, 0, "give up"),
         (Responses(5, 5, retried=15), FAILING, 0, "expects TLS"),
+        (Responses(9, 5, retried=15), FAILING, 0, "a restart"),
+        (Responses(100, 2), {}, 0, None),
+        (Responses(100, 3), {}, 0, "too late"),
+        (Responses(100, 3), {"sending_5xx": ("a",)}, 0, None),
         (Responses(5, 5, retried=15), FAILING | {"down": 1}, 0, None),
         (Responses(5, 5), {"failing": ("a",)}, 0, "invalid"),
         (Responses(20, 20), FAILING | {"requests": 19}, 0, "invalid"),
@@ -85,6 +90,12 @@ def test_slow_server_and_short_outage_have_notes():
     assert "40 waiting requests" in slow
     assert "eject = true" in slow
     assert outage.startswith("web: 5 s ago, 131 requests failed while no server was up for 2 s; to let")
+
+
+@pytest.mark.parametrize(("previous", "now", "notes"), [("up", 600, 1), ("up", 601, 0), ("drained", 600, 0)])
+def test_three_recent_outages_in_rotation_are_flapping(previous, now, notes):
+    events = [ServerEvent(at, A, ServerState.DOWN, ServerState(previous), "") for at in (1, 2, 3)]
+    assert len(list(flapping_notes(events, now))) == notes
 
 
 def routing(routes: dict[str, str], password: str = ""):
