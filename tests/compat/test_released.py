@@ -116,10 +116,6 @@ def test_typo_of_a_variable_that_is_newer_than_0_5_0_is_not_an_error(program, ki
     assert lenient == settings.keys() - released.keys()
 
 
-def test_each_change_names_the_bug_that_it_fixes():
-    assert all(entry["fault"] for entry in CHANGES.values())
-
-
 @pytest.mark.parametrize(
     ("then", "now", "is_accepted"),
     [

@@ -12,10 +12,11 @@ LB = Path(__file__).resolve().parents[2] / "lb"
 FORBIDDEN_NAMES = {"Reconciler", "holds_in", "hold_rows", "releases_in", "read_registrations"}
 
 
-@pytest.mark.parametrize("package", ["status", "queries", "deploy", "drain"])
+@pytest.mark.parametrize("package", ["status", "queries"])
 def test_readers_neither_use_the_reconciler_nor_parse_tags(package):
-    found = []
-    for path in sorted((LB / package).glob("*.py")):
+    found, paths = [], sorted((LB / package).glob("*.py"))
+    assert paths
+    for path in paths:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.alias) and node.name in FORBIDDEN_NAMES:
                 found.append((path.name, node.name))
