@@ -1,3 +1,4 @@
+# A demo. For your own application, copy examples/sidecar instead.
 # Runs deploy/compose/sidecar.yaml with this directory's .env and project name:
 #   docker compose -f compose.sidecar.yaml up --build        then http://127.0.0.1:8080
 x-agent: &agent

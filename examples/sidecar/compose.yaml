@@ -1,3 +1,4 @@
+# Copy this file to start your own site with sidecars.
 # Two containers of an unchanged image, each with an agent as its sidecar. docs/howto/containers.md has the commands.
 x-web: &web
   image: ${WEB_IMAGE:?write your image into .env}

@@ -33,7 +33,6 @@ class PathCheckLate(Timer, frozen=True, gc=False):
 
 MAX_PATH_CHECKS = 32
 """How many members can be checked at the same time. Each check costs two datagrams and a TCP connection."""
-SMALL, FULL, STREAM = range(3)
 
 
 class PathCheck:

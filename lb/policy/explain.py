@@ -29,7 +29,7 @@ EXPLANATIONS = {
         "it has just stopped responding, and keeps its sticky clients",
     ),
     Cause.EJECTED: Explanation(
-        "because it was ejected for failing requests",
+        "because it was ejected for failed or slow requests",
         "it was ejected, because it fails more requests than the other servers, or is far slower",
         "check its application; it is tried again within a minute",
     ),
