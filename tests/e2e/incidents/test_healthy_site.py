@@ -1,9 +1,11 @@
 """A note appears only with its cause, ends with that cause, changes no exit code and reveals no secret."""
 
+from pathlib import Path
+
 import pytest
 
 from tests.e2e.incidents.drill import PORT, SETTINGS
-from tests.support.waiting import eventually
+from tests.support.waiting import Retry, eventually
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.needs("netns"), pytest.mark.system, pytest.mark.timeout(300)]
 
@@ -46,8 +48,18 @@ def test_own_workers_are_not_a_second_haproxy(drill):
     template = drill.folder / "own.cfg"
     template.write_text(f"{lines}frontend www\n bind :80 shards 2\n default_backend shop\nbackend shop\n")
     drill.lb.start_balancer(f'[lb]\ntemplate = "{template}"\nbackends = ["shop"]\n')
-    assert drill.lb.status()["notes"] == []
+    assert [note["kind"] for note in drill.lb.status()["notes"]] == ["no servers"]
     assert "another process" not in drill.lb.output("gossip-lb check") + drill.lb.log.read_text()
+
+
+def test_backend_is_not_called_empty_while_haproxy_does_not_respond(drill):
+    lb = drill.lb.start_balancer()
+    for attempt in Retry():
+        with attempt:
+            Path(lb.env["GOSSIP_LB_ADMIN_SOCKET"]).unlink(missing_ok=True)
+            status = lb.status()
+            assert status["statistics_error"]
+    assert status["notes"] == []
 
 
 def test_check_says_why_haproxy_cfg_cannot_be_read(drill):

@@ -42,3 +42,8 @@ def test_check_is_undecided_before_its_first_result_and_while_it_contradicts_the
 
 def test_server_name_is_printed_as_in_haproxy():
     assert str(ServerName("web", "a")) == "web/a"
+
+
+def test_only_a_refused_or_unreachable_check_cannot_connect():
+    states = {state for state in CheckState if Check(state).cannot_connect}
+    assert states == {CheckState.REFUSED, CheckState.UNREACHABLE}
