@@ -65,7 +65,9 @@ _HEADER = re.compile(r"[a-z][a-z-]*( [A-Za-z_][A-Za-z0-9_.:-]*)?")
 _DIRECTIVE = re.compile(
     r"acl|balance|bind|chroot|cookie|daemon|default_backend|email-alert|error(file|files|loc)|filter|group|"
     r"http-(check|request|response|reuse)|log|lua-.*|mode|monitor-.*|no|option|quiet|resetenv|server|setenv|"
-    r"ssl-.*|stats|tcp-(check|request|response)|timeout|unsetenv|use_backend|user"
+    r"ssl-.*|stats|tcp-(check|request|response)|timeout|unsetenv|use_backend|user|"
+    r"compression|default-server|dynamic-cookie-key|hash-type|http-after-response|redirect|retry-on|"
+    r"server-template|stick|stick-table|use-server"
 )
 """Matches common directives, so that an unindented directive is not taken for an unknown section header."""
 

@@ -161,6 +161,13 @@ def test_unknown_sections_are_recognized_by_indentation() -> None:
     }
 
 
+@pytest.mark.parametrize(
+    "line", ["default-server ssl", "hash-type consistent", "stick on src", "retry-on none"]
+)
+def test_backend_line_without_indentation_starts_no_section(line: str) -> None:
+    assert len(sections(f"backend web\n mode http\n{line}\n retries 3\n".encode())) == 1
+
+
 def test_duplicate_server_names_are_parsed() -> None:
     content = b"backend web\n server a localhost:80\n server a 10.0.0.1:80\n server a 10.0.0.1:" + b"9" * 5000
     assert [server_address.host for server_address in configured_servers(content)] == [None, None, "10.0.0.1"]
