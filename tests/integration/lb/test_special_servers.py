@@ -63,6 +63,7 @@ def apply(balancer, recipe):
     balancer.settings.write_text(recipe.replace("/etc/gossip", str(balancer.folder)))
     done = balancer.command("reload")
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout + done.stderr
 
 
 def advertise(balancer, *ports):
@@ -87,7 +88,9 @@ def test_server_without_an_agent_serves_alone_and_next_to_a_member(balancer, ser
 
 
 def test_https_accepts_only_the_right_name_and_authority(balancer, serve):
-    apply(balancer, HTTPS)
+    names = "sni str(web.internal) check-sni web.internal"
+    assert "ignores verifyhost" in apply(balancer, HTTPS.replace(names, "verifyhost web.internal"))
+    assert "verifyhost" not in apply(balancer, HTTPS)
     right = serve(issue("web.internal"))
     wrong = serve(issue("other.internal")), serve(issue("web.internal", issuer=authority("other")))
     advertise(balancer, right, *wrong)

@@ -5,7 +5,7 @@ The model evaluates the text of the generated rules against the map, as HAProxy 
 
 import re
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -83,6 +83,7 @@ def check_request(old, current, cookie, relies_on_retry):
 
 
 @given(workers, workers.filter(servers_of))
+@example({"a": "up", "b": "drained"}, {"a": "crashed", "b": "up"})
 def test_exactly_the_requests_that_could_go_wrong_are_rerouted(old, current):
     for cookie in COOKIES:
         for relies_on_retry in False, True:

@@ -47,7 +47,7 @@ KNOWN_FAULTS = {
     Case("use-https-to-the-application"): (Event.RENEWAL, "failed"),
     Case("use-https-to-the-application", "3.4"): (Event.NOTHING, "failed"),
     Case("slowstart"): (Event.RELOAD, "flood"),
-    Case("own-cookie-and-hash"): (Event.JOIN, "moved"),
+    Case("cookie-and-hash"): (Event.JOIN, "moved"),
     Case("own-stick-table"): (Event.RELOAD, "moved"),
 }
 

@@ -502,3 +502,25 @@ def test_slow_uploads_that_one_server_has_received_together_are_no_backlog():
     site.run(20)
     assert site.changes == []
     assert not site.judge.findings.backlogs
+
+
+@pytest.mark.parametrize(
+    ("rate", "seconds", "peer_errors"),
+    [(100, 3, 0), (2, 14, 0), (100, 6, 1)],
+    ids=["a short delay", "few requests", "a peer that fails"],
+)
+def test_no_backlog_is_reported_with(rate, seconds, peer_errors):
+    site = Site(2, rate=rate)
+    site.rules, site.errors = {"web": BackendRules()}, {"b": peer_errors}
+    fall_behind(site, seconds)
+    assert not site.judge.findings.backlogs
+
+
+def test_long_polls_that_have_ended_do_not_hide_a_later_backlog():
+    site = Site(2)
+    for rate, latency in (5000, 2), (100, 600):
+        site.rate, site.latency = rate, {"a": latency}
+        site.run(0.2)
+    site.rate, site.latency = 100, {}
+    site.run(5)
+    assert fall_behind(site, 5) == "a"
