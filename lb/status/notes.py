@@ -44,7 +44,7 @@ def traffic_notes(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[
     """Yield notes on what clients receive. `unrouted` is the number of recent requests without a route."""
     for backend in backends:
         if backend.is_unserved and not backend.servers:
-            text = f"{backend.name} has no servers; check the service's name, and that its agents have joined"
+            text = f"{backend.name} has no servers; an agent must join with a service of exactly that name"
             yield NoteRow(NoteKind.NO_SERVERS, text, backend.name)
         if cause := _failure_cause(backend):
             yield NoteRow(NoteKind.FAILED_REQUESTS, f"{backend.name}: {cause}", backend.name)
@@ -160,7 +160,7 @@ def _check_failure(check: Check, request: CheckRequest) -> str:
     result = f"the health check {request.method} {path} gets status {status}"
     if status in (400, 421):
         host = f"for the Host {request.host}" if request.host else "without a Host header"
-        return f"{result} {host}; allow that in the application, or give the health check an allowed Host"
+        return f"{result} {host}; the application must allow the Host of the check and of clients"
     if status >= 500:
         return f"{result}; the application or a dependency, such as its database, fails: {_READ_LOG}"
     return f"{result}; give the health check a path that responds with 200 and needs no login"

@@ -61,7 +61,7 @@ def listener_note(
                 "the application is hung, suspended or overloaded: restart it"
             )
         return (
-            f"{failure}, although the port is open on this host; "
+            f"{failure}, although the application listens on that port; "
             f"allow TCP port {port} from {balancer} in the firewall"
         )
     if at_port:

@@ -64,8 +64,8 @@ class NetworkCheck:
         """Return the status's note on the gossip, or "". A port scanner has no label either."""
         errors = self._driver.symptoms.label_errors
         if hosts := sorted(host for host, each in errors.items() if self._is_recent(each.at)):
-            return f"{listed(hosts, MAX_LISTED_ADDRESSES)} cannot join without this agent's --label"
-        return "the gossip between members has a fault; run 'gossip doctor'" if self.summary() else ""
+            return f"{listed(hosts, MAX_LISTED_ADDRESSES)} cannot join until its --label is the cluster's"
+        return "a member has a problem; for the remedy, run 'gossip doctor'" if self.summary() else ""
 
     def join_problem(self) -> str:
         """Return why this agent has no peer although it has a configured seed, or ""."""

@@ -78,7 +78,7 @@ def wrong_key(drill):
     host.start_agent()
 
 
-@incident("10.99.0.2 cannot join without this agent's --label")
+@incident("10.99.0.2 cannot join until its --label")
 def wrong_label(drill):
     drill.lb.start_balancer(f'label = "shop"\n{SETTINGS}')
     drill["web-1"].start_application().start_agent(f'label = "blog"\nservices = {{ shop = {PORT} }}\n')
@@ -179,7 +179,7 @@ def wrong_port(drill):
     second_host(drill, bind="0.0.0.0:8000").start_agent()
 
 
-@incident("cannot connect.*firewall", Step("web-2", DOCTOR, "port is open on this host.*firewall"))
+@incident("cannot connect.*firewall", Step("web-2", DOCTOR, "listens on that port.*firewall"))
 def firewalled_application(drill):
     host = second_host(drill)
     host.system(f"iptables -A INPUT -p tcp --dport {PORT} -j DROP")
@@ -198,7 +198,9 @@ def redirect_loop(drill):
     drill.visit()
 
 
-@incident(r"^OK.* (\d\d+) of \1 recent requests got 404: no route.*exmaple", is_quick=True)
+@incident(
+    r"^OK.*but read the notes.* (\d\d+) of \1 recent requests got 404: no route.*exmaple", is_quick=True
+)
 def misspelt_host(drill):
     drill.start(SETTINGS.replace("example", "exmaple"), hosts=1)
     drill.visit()
