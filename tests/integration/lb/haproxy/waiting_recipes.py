@@ -88,7 +88,8 @@ def _from_manual():
 _CACHE = ("cache pages", "total-max-size 1", "max-age 3600")
 RECIPES = {
     **dict(_from_manual()),
-    "sticky_cookie": Recipe(settings=(("sticky_cookie", "SRV"),), subject="cookie"),
+    # Without waiting, this setting would add a retry, so that a request outlasts a restart.
+    "sticky_cookie": Recipe(settings=(("sticky_cookie", "SRV"),), defaults=("retries 3",), subject="cookie"),
     "page_cookie": Recipe(settings=(("page_cookie", "SRV"),), subject="cookie"),
     "trusted_proxies": Recipe(settings=(("trusted_proxies", ("127.0.0.0/8",)),)),
     "proxy_protocol": Recipe(
