@@ -70,6 +70,28 @@ class ProbeResult(NamedTuple):
         return f": if it needs longer, raise {flag}" if self.has_timed_out else ""
 
 
+class Risk(Enum):
+    """Why a load balancer may still use a service while a command changes that service."""
+
+    NO_BALANCER_KNOWN = auto()  # concerns every load balancer
+    BALANCER_ABSENT = auto()
+    LAST_SERVER = auto()
+    OPEN_REQUESTS = auto()  # they have outlasted the drain timeout
+
+
+class DeployWarning(NamedTuple):
+    """A warning for the operator. If it announces a `risk`, `balancers` names the affected load balancers."""
+
+    text: str
+    risk: Risk | None
+    balancers: Collection[str]
+
+    @property
+    def line(self) -> str:
+        """The line in the command's output."""
+        return f"warning: {self.text}"
+
+
 class DeployHost(Protocol):
     """The agent, the clock, the services and the command of one deploy. Times are in seconds."""
 
@@ -87,6 +109,10 @@ class DeployHost(Protocol):
 
     def log(self, text: str) -> None:
         """Show the operator one line."""
+        ...
+
+    def warn(self, warning: DeployWarning) -> None:
+        """Show the operator a warning."""
         ...
 
     async def sleep(self, seconds: float) -> None:

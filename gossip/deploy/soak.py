@@ -2,7 +2,7 @@
 
 A soak rejects a release as soon as it is clearly worse. If the soak's time is over and the responses allow no
 judgement, it goes on for up to `MAX_EXTENSION`. What remains in doubt then is a warning. 4xx responses
-are no failures, and have their own rule (`gossip.deploy.client_errors`).
+are not failures, and have their own rule (`gossip.deploy.client_errors`).
 
 A rolling update of containers waits for more traffic in only one of its soaks. That is the first soak, which
 protects the most clients. With sticky clients it is the last soak, in which all of them reach the release.

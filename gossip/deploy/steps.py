@@ -1,11 +1,19 @@
 """The steps that ``gossip deploy``, ``drain``, ``undrain`` and ``ready`` share."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
-from gossip.deploy.host import CheckScope, ClusterView, DeployHost, MemberView, ProbeResult
+from gossip.deploy.host import (
+    CheckScope,
+    ClusterView,
+    DeployHost,
+    DeployWarning,
+    MemberView,
+    ProbeResult,
+    Risk,
+)
 from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
@@ -86,11 +94,11 @@ class Steps:
             self._latest[subject] = text
             self.host.log(f"{self._phase}: {subject}: {text}" if subject else f"{self._phase}: {text}")
 
-    def warn(self, text: str) -> None:
+    def warn(self, text: str, risk: Risk | None = None, balancers: Collection[str] = ()) -> None:
         """Log a warning once, and add it to the outcome."""
         if text not in self._warnings:
             self._warnings.append(text)
-            self.host.log(f"warning: {text}")
+            self.host.warn(DeployWarning(text, risk, balancers))
 
     def outcome(
         self, error: RolloutError | None, message: str, *, changed: bool, drained: Iterable[Target]
@@ -221,7 +229,8 @@ class Steps:
         keeps_serving = bool(poll.having(Verdict.ONLY))
         if keeps_serving:  # the hold applies at all load balancers, even those that have confirmed the drain
             for name in poll.having(Verdict.YES, Verdict.BUSY):
-                self.warn(f"{name}: also sends requests here while it has no other healthy server")
+                text = f"{name}: also sends requests here while it has no other healthy server"
+                self.warn(text, Risk.LAST_SERVER, [name])
         return replace(hold.in_phase(Phase.RUNNING), keeps_serving=keeps_serving)
 
     def _give_up_on_requests(self, poll: Poll) -> None:
@@ -229,9 +238,8 @@ class Steps:
         timeout = self.options.drain_timeout
         busy = poll.having(Verdict.BUSY)
         for name in sorted(busy.keys() - self._still_busy):
-            self.warn(
-                f"{name}: {_requests(busy[name])} still open after {timeout:.0f} s: not waiting any longer"
-            )
+            text = f"{name}: {_requests(busy[name])} still open after {timeout:.0f} s: not waiting any longer"
+            self.warn(text, Risk.OPEN_REQUESTS, [name])
             self._still_busy.add(name)
 
     def _blocks_others(self, hold: Hold, poll: Poll) -> bool:
@@ -293,7 +301,8 @@ class Steps:
             advice = f"start it, or remove it with 'gossip force-leave --prune {min(absent)}'"
             raise RolloutError(result, f"load balancer {names} cannot be asked: {advice}")
         if absent:
-            self.warn(f"going on without load balancer {names}: its HAProxy may still send requests here")
+            text = f"going on without load balancer {names}: its HAProxy may still send requests here"
+            self.warn(text, Risk.BALANCER_ABSENT, absent.keys())
 
     async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, ProbeResult]:
         """Probe each of `targets` once, and return the results of those that are not ready."""
@@ -408,7 +417,8 @@ class Steps:
     async def warn_without_balancers(self) -> None:
         """Warn if the agent knows no load balancer of any kind."""
         if not self.balancers.versions and not script_balancers(await self.own.view()):
-            self.warn("this agent knows no load balancer, so none can confirm anything: see 'gossip members'")
+            text = "this agent knows no load balancer, so none can confirm anything: see 'gossip members'"
+            self.warn(text, Risk.NO_BALANCER_KNOWN)
 
     async def wait_for_join(self) -> None:
         """Wait a little if the agent knows no other member. It may have just started."""
@@ -428,9 +438,8 @@ class Steps:
         self.log_warnings(poll)
         for name, report in sorted({**poll.reports, **poll.pending}.items()):
             if report is not None and report.verdict is Verdict.ONLY:
-                self.warn(
-                    f"{name}: a backend has no other server, so requests may fail while this host works"
-                )
+                text = f"{name}: a backend has no other server, so requests may fail while this host works"
+                self.warn(text, Risk.LAST_SERVER, [name])
             elif report is not None and report.verdict is Verdict.YES:
                 self.say(f"{success} ({report.reason})" if report.reason else success, name)
             else:

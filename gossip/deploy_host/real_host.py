@@ -17,6 +17,7 @@ from gossip.deploy.host import (
     AgentLostError,
     CheckScope,
     ClusterView,
+    DeployWarning,
     Headers,
     Interrupted,
     MemberView,
@@ -107,6 +108,10 @@ class RealHost:
     def log(self, text: str) -> None:
         """Report a line, with the time of day and the seconds since the start."""
         self._report(f"{time.strftime('%H:%M:%S')} {self.now() - self._began:5.1f}s  {one_line(text)}")
+
+    def warn(self, warning: DeployWarning) -> None:
+        """Report a warning."""
+        self.log(warning.line)
 
     async def sleep(self, seconds: float) -> None:
         """Wait, unless the service that this command waits for has exited."""

@@ -17,10 +17,12 @@ from gossip.deploy.host import (
     AgentLostError,
     CheckScope,
     ClusterView,
+    DeployWarning,
     Headers,
     Interrupted,
     MemberView,
     ProbeResult,
+    Risk,
 )
 from gossip.drain.holds import Phase, holds_in
 from gossip.errors import ConfigError, LocalProtocolError
@@ -51,7 +53,6 @@ DEATH_DELAY = 3.0
 """Seconds for which `Release.DIES` works."""
 TERMINATED = 143
 """The exit code after SIGTERM."""
-WARNING = "warning: "
 
 
 class DeployCommand(NamedTuple):
@@ -88,7 +89,7 @@ class SimulatedDeploy:
         self.on_exit: list[Callable[[DeployOutcome], None]] = []
         self.is_running = True
         self.outcome: DeployOutcome | None = None  # stays None if the process is killed or finds no agent
-        self.warnings: list[str] = []
+        self._warnings: list[DeployWarning] = []
         self.started_at = site.cluster.now
         self.ended_at = inf
         self._has_output = True
@@ -190,10 +191,22 @@ class SimulatedDeploy:
         return self._rng.random()
 
     def log(self, text: str) -> None:
-        """Add a line to the site's log, and remember it if it is a warning."""
+        """Add a line to the site's log."""
         self._log.append(f"{self._cluster.now:9.3f}  {self}: {text}")
-        if text.startswith(WARNING):
-            self.warnings.append(text.removeprefix(WARNING))
+
+    def warn(self, warning: DeployWarning) -> None:
+        """Add a warning to the site's log, and remember the warning."""
+        self.log(warning.line)
+        self._warnings.append(warning)
+
+    def announced_risks(self, balancer: str) -> set[Risk]:
+        """Return the risks at `balancer` that this deploy has warned about."""
+        risks = set()
+        for _, risk, balancers in self._warnings:
+            is_affected = balancer in balancers or risk is Risk.NO_BALANCER_KNOWN
+            if risk is not None and is_affected:
+                risks.add(risk)
+        return risks
 
     async def sleep(self, seconds: float) -> None:
         """Wait."""

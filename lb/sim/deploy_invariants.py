@@ -8,10 +8,10 @@ healthy. `lb.sim.availability` excuses every server that a deploy has left drain
 only if its release is bad, or if its deploy was killed or interrupted, so that nobody knows what it runs.
 """
 
-import re
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
+from gossip.deploy.host import Risk
 from gossip.deploy.outcome import DeployOutcome, Result
 from gossip.drain.holds import RELEASE_SEPARATOR, holds_in
 from gossip.drain.turns import deploy_limit
@@ -38,10 +38,10 @@ CONTAINED = "a release that fails its deploy reaches at most max_unavailable hos
 START_TIME = 12.0
 """Seconds that a deploy may need to publish its hold. Deploys that start closer together have no order."""
 
-_NO_BALANCER = "this agent knows no load balancer"
-_ABSENT = r"going on without load balancer .*\b{} \(|" + _NO_BALANCER
-_SERVING = _ABSENT + "|{}: a backend has no other server|{}: also sends requests here"
-_BUSY = _SERVING + "|{}: .* still open after"
+_NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
+"""The risks with which a deploy goes on without a load balancer's permission."""
+_NEW_REQUESTS = _NO_CONTACT | {Risk.LAST_SERVER}
+"""The risks that excuse a new request during the command. Every risk excuses a request in flight."""
 
 RECOVERS = "a site recovers without an operator once its applications are healthy"
 MAX_RECOVERY_TIME = 5.0
@@ -60,31 +60,30 @@ class DeployCheck:
         self._lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
 
     def note_tick(self) -> None:
-        """Note the deploys that no longer have a turn, because a load balancer has lost their agents.
-
-        The agent has been gone for `ABSENT_TIME`, or a restarted load balancer has joined without finding it.
-        """
+        """Note the deploys that no longer have a turn, because a load balancer has lost their agents."""
         for deploy in (each for each in self._deploys if each.is_command_running):
-            for name in self._balancers:
-                host = self._site.cluster.hosts[name]
-                if host.node is None or len(host.node.members()) == 1:
-                    continue
-                member, now = host.node.member(deploy.name), self._site.cluster.now + host.offset
-                if member is None or (
-                    member.status in (MemberStatus.FAILED, MemberStatus.LEFT)
-                    and now + TICK >= member.changed_at + ABSENT_TIME
-                ):
-                    self._lost.add((name, deploy))
+            self._lost.update((name, deploy) for name in self._balancers if self._has_lost(name, deploy.name))
+
+    def _has_lost(self, balancer: str, agent: str) -> bool:
+        """Return whether `agent` has been gone for `ABSENT_TIME`, or is unknown to a restarted `balancer`."""
+        host = self._site.cluster.hosts[balancer]
+        if host.node is None or len(host.node.members()) == 1:  # the load balancer has not joined yet
+            return False
+        member = host.node.member(agent)
+        if member is None:
+            return True
+        if member.status not in (MemberStatus.FAILED, MemberStatus.LEFT):
+            return False
+        balancer_time = self._site.cluster.now + host.offset
+        return balancer_time + TICK >= member.changed_at + ABSENT_TIME
 
     def note_request(self, balancer: str, server: Server) -> None:
         """Check a request that `balancer` sends to `server` now."""
         for deploy in self._deploys:
             is_changing = deploy.is_command_running and deploy.name == server.member
-            if (
-                is_changing
-                and not self._is_superseded(deploy)
-                and not _has_warned(deploy, _SERVING, balancer)
-            ):
+            if not is_changing or self._is_superseded(deploy):
+                continue
+            if not deploy.announced_risks(balancer) & _NEW_REQUESTS:
                 self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
 
     def _is_superseded(self, deploy: SimulatedDeploy) -> bool:
@@ -96,9 +95,23 @@ class DeployCheck:
 
     def note_command(self, deploy: SimulatedDeploy) -> None:
         """Check the site at the moment when the command of `deploy` starts."""
+        self._expect_no_requests(deploy)
+        self._expect_within_limit(deploy)
+        self._expect_no_later_command(deploy)
+
+    def _expect_no_requests(self, deploy: SimulatedDeploy) -> None:
         for name, balancer in self._balancers.items():
-            if balancer.haproxy.requests_at(deploy.name) and not _has_warned(deploy, _BUSY, name):
+            if balancer.haproxy.requests_at(deploy.name) and not deploy.announced_risks(name):
                 self._fail(NO_REQUEST, f"{name} has a request in flight as the command of {deploy} starts")
+
+    def _expect_no_later_command(self, deploy: SimulatedDeploy) -> None:
+        for other in self._deploys:
+            has_run = other.name == deploy.name and other.command_started_at is not None
+            if has_run and other.started_at > deploy.started_at + START_TIME:
+                self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
+
+    def _expect_within_limit(self, deploy: SimulatedDeploy) -> None:
+        """Check how many commands are running in the backend of `deploy`."""
         hosts = self._site.cluster.hosts
         pool = hosts[deploy.name].tags.get(POOL)
         peers = {name for name, host in hosts.items() if host.tags.get(POOL) == pool}
@@ -106,10 +119,6 @@ class DeployCheck:
         running = [d for d in self._deploys if d.is_command_running and d.is_running and d.name in peers]
         if len({each.name for each in running}) < len(running):
             self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
-        for other in self._deploys:
-            has_run = other.name == deploy.name and other.command_started_at is not None
-            if has_run and other.started_at > deploy.started_at + START_TIME:
-                self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
         for name in self._balancers:
             connected = [each for each in running if self._needs_turn(each, name)]
             if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
@@ -123,7 +132,7 @@ class DeployCheck:
 
     def _needs_turn(self, deploy: SimulatedDeploy, balancer: str) -> bool:
         """Return whether `balancer` is in contact with `deploy`, whose host had no fault of its own."""
-        if _has_warned(deploy, _ABSENT, balancer) or (balancer, deploy) in self._lost:
+        if deploy.announced_risks(balancer) & _NO_CONTACT or (balancer, deploy) in self._lost:
             return False
         down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.name, -1.0)
         return down_at < deploy.started_at and not deploy.has_seen_own_failure
@@ -137,13 +146,15 @@ class DeployCheck:
 
     def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
         """Check the outcome of `deploy`."""
-        if outcome.exit_code or _has_warned(deploy, _NO_BALANCER, ""):
+        if outcome.exit_code:
             return
         host = self._site.cluster.hosts[deploy.name]
         address = host.address.host, int(host.tags.get("port", BACKEND["port"]))
         for name, balancer in self._balancers.items():
+            if name in outcome.absent_balancers or Risk.NO_BALANCER_KNOWN in deploy.announced_risks(name):
+                continue
             is_fresh = balancer.haproxy.passed_check_at.get(address, 0.0) >= deploy.command_ended_at
-            if not is_fresh and name not in outcome.absent_balancers:
+            if not is_fresh:
                 self._fail(FRESH_CHECK, f"{deploy} has succeeded without a health check by {name}")
 
     def expect_ended(self, *, must_succeed: bool) -> None:
@@ -159,10 +170,6 @@ class DeployCheck:
 
     def _fail(self, rule: str, detail: str) -> NoReturn:
         raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)
-
-
-def _has_warned(deploy: SimulatedDeploy, pattern: str, balancer: str) -> bool:
-    return any(re.match(pattern.replace("{}", balancer), warning) for warning in deploy.warnings)
 
 
 class RecoveryCheck:

@@ -90,6 +90,9 @@ class VirtualHost:
     def log(self, text):
         self.lines.append(text)
 
+    def warn(self, warning):
+        self.log(warning.line)
+
     async def sleep(self, seconds):
         self.time += seconds
         assert self.time < MAX_TIME, self.lines
