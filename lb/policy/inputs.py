@@ -15,6 +15,11 @@ Shorter gaps are normal when one of two peers crashes.
 """
 
 
+def isolated_after(last_heard: float, probe_interval: float) -> float:
+    """Return the time after which this node counts as isolated, unless another message arrives."""
+    return last_heard + ISOLATION_PROBES * probe_interval
+
+
 class PolicyInputs(Struct, frozen=True, kw_only=True):
     """What is known at the time of a decision. Times are seconds on the caller's monotonic clock."""
 
@@ -52,7 +57,7 @@ class PolicyInputs(Struct, frozen=True, kw_only=True):
 
     def is_isolated(self, now: float) -> bool:
         """Return whether no trusted member has been heard from for `ISOLATION_PROBES` probe intervals."""
-        return now > self.last_heard + ISOLATION_PROBES * self.probe_interval
+        return now > isolated_after(self.last_heard, self.probe_interval)
 
     @property
     def is_minority(self) -> bool:

@@ -208,7 +208,7 @@ class Responses(Struct, frozen=True, gc=False):
     errors: int = 0  # the 5xx, closed connections and truncated responses among `total`
     retried: int = 0  # failed attempts that a retry has hidden from the client
     abandoned: int = 0  # requests that the client cancelled before the response began
-    client_errors: int = 0  # the 4xx among `total`, which are no failures; counted only for a server
+    client_errors: int = 0  # the 4xx among `total`, which are not failures; counted only for a server
     redirects: int = 0  # the 3xx among `total`; counted only for a server
 
     def __add__(self, other: "Responses") -> "Responses":

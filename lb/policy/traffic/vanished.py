@@ -13,7 +13,7 @@ port accepts a connection counts as paused until the member returns.
 
 from collections.abc import Mapping, Set
 
-from lb.policy.inputs import ISOLATION_PROBES
+from lb.policy.inputs import isolated_after
 from lb.policy.plan import Plan, Server
 from lb.policy.rules import WaitReason
 from lb.policy.snapshot import PolicySnapshot
@@ -62,7 +62,7 @@ class VanishedServers:
         have accepted a connection.
         """
         self._paused |= paused
-        is_isolated = now > membership.last_heard + ISOLATION_PROBES * membership.probe_interval
+        is_isolated = now > isolated_after(membership.last_heard, membership.probe_interval)
         since = {} if is_isolated else {each: self._silent_since.get(each, now) for each in silent}
         due = (
             each for each in since if now >= since[each] + CLOSE_AFTER and membership.has_failed(each.member)
