@@ -1,5 +1,6 @@
 """The commands of the README and of the installation page work as written, and all links resolve."""
 
+import ast
 import os
 import re
 import shutil
@@ -10,33 +11,71 @@ from pathlib import Path
 import pytest
 
 from gossip.version import RELEASE
+from tests.support.levels import Level, possible_levels
 from tests.support.readme import README, blocks_of, session_of
 from tests.support.waiting import accepts_connections
 
 ROOT = README.parent
 INSTALL = ROOT / "docs/howto/install.md"
 
+AGENTS_TEST = "project/test_readme.py::test_the_session_of_two_agents_prints_what_it_shows"
+START_TEST = "e2e/containers/test_readme_projects.py::test_two_projects_on_one_network_stay_apart"
+SITE_TEST = "e2e/containers/test_readme_site.py::test_django_shop_is_started_listed_deployed_and_gets_https"
+HOST_TEST = "integration/lb/drain/test_deploys.py::test_the_readmes_deploy_runs_the_release_script"
+BLOCK_TESTS = {
+    "$ . .venv/bin/activate": AGENTS_TEST,
+    "COPY --from=gossip-agent": SITE_TEST,
+    "services:": SITE_TEST,
+    "[lb]": SITE_TEST,
+    "~/gossip/images/build": START_TEST,
+    "$ docker compose exec haproxy gossip members": SITE_TEST,
+    "docker compose build web": SITE_TEST,
+    "gossip deploy": HOST_TEST,
+    " [lb]": SITE_TEST,
+    "docker compose exec haproxy gossip-lb reload": SITE_TEST,
+}
+"""The start of each README block after the first, in order, and the test that pastes or saves it whole."""
+
+
+def readme_blocks() -> list[str]:
+    return re.findall(r"```\w*\n(.*?)```", README.read_text(), re.DOTALL)
+
+
+def test_ci_runs_the_first_block_of_the_readme() -> None:
+    commands = re.sub(r" +#.*", "", readme_blocks()[0])
+    assert f"\n{commands}" in (ROOT / ".ci/run").read_text()
+
+
+def test_every_other_block_of_the_readme_has_a_test_in_ci() -> None:
+    _, *blocks = readme_blocks()
+    assert len(blocks) == len(BLOCK_TESTS), "paste each block in a test, and list that test in BLOCK_TESTS"
+    for block, (start, test) in zip(blocks, BLOCK_TESTS.items(), strict=True):
+        assert block.startswith(start)
+        assert is_run_by_ci(test), test
+
+
+def is_run_by_ci(test: str) -> bool:
+    """Return whether the test ``FILE::NAME`` exists, and neither it nor its file is marked `soak`."""
+    path, name = test.split("::")
+    file = ROOT / "tests" / path
+    if possible_levels(file) == {Level.SOAK}:
+        return False
+    for statement in ast.parse(file.read_text()).body:
+        if isinstance(statement, ast.FunctionDef) and statement.name == name:
+            return "pytest.mark.soak" not in map(ast.unparse, statement.decorator_list)
+    return False
+
 
 def is_free(host: str) -> bool:
     return not accepts_connections(host, 7373)
 
 
-def pause_until(pattern: str) -> str:
-    """Return a command that waits for `pattern`. The README's pauses may be too short on a busy machine."""
-    return f"until gossip members | grep -q '{pattern}'; do sleep 0.5; done"
-
-
 @pytest.mark.system
 @pytest.mark.skipif(not is_free("127.0.0.1"), reason="AN AGENT IS RUNNING on 127.0.0.1:7373")
 def test_the_session_of_two_agents_prints_what_it_shows(tmp_path: Path) -> None:
-    (activate, first, second, members, kill, members_later, leave), shown = session_of(README, "gossip")
+    commands, shown = session_of(README, "gossip")
     (tmp_path / ".venv").symlink_to(sys.prefix)
-    script = [
-        *(activate, first, pause_until("web-1.*alive")),
-        *(second, pause_until("web-2.*alive"), members),
-        *(kill, pause_until("web-2.*failed"), members_later),
-        *(leave, "wait %1"),
-    ]
+    script = [*commands, "wait"]  # no agent outlives the test
     done = subprocess.run(
         ["timeout", "100", "bash", "-c", "\n".join(script)],  # a timeout ends the agents too
         cwd=tmp_path,
@@ -45,7 +84,7 @@ def test_the_session_of_two_agents_prints_what_it_shows(tmp_path: Path) -> None:
         check=False,
         env={"PATH": "/usr/bin:/bin"},
     )
-    assert [line.rstrip() for line in done.stdout.splitlines()] == shown
+    assert [line.rstrip() for line in done.stdout.splitlines()] == shown, done.stderr
 
 
 @pytest.mark.system

@@ -96,13 +96,16 @@ class Reader:
         )
         return text.replace("sudo ", "").replace("~/gossip", str(self.clone))
 
-    def start(self, replicas: int, networks: str = "{default: {internal: true}}") -> None:
+    def start(
+        self, replicas: int, networks: str = "{default: {internal: true}}", *, build_images: bool = False
+    ) -> None:
+        """Start the site. Unless `build_images` is set, skip the README's command that builds `images`."""
         for file in (self.folder / "Dockerfile", self.folder / "compose.yaml"):
             file.write_text(self.adapted(file.read_text()))
         self.edit("compose.yaml", "replicas: 3", f"replicas: {replicas}")
         self.append("compose.yaml", f"networks: {networks}\n")
         *_, start = blocks(f"{self.clone}/README.md", "Start the site")
-        self.type(start.removeprefix("~/gossip/images/build"))  # which the fixture `images` has run
+        self.type(start if build_images else start.removeprefix("~/gossip/images/build"))
         self.wait_for_servers(replicas)
 
     def wait_for_servers(self, count: int, backend: str = "web") -> None:

@@ -33,7 +33,8 @@ def readme_project(name: str, folder: Path, images: Images, compose_v2: str, net
     write_plain_shop(folder)
     with ComposeSite(f"{network}-{name}", images, [str(folder / "compose.yaml")]) as site:
         site.use_plugin(compose_v2)
-        Reader(site, images, folder).start(replicas, f"{{default: {{name: {network}, external: true}}}}")
+        networks = f"{{default: {{name: {network}, external: true}}}}"
+        Reader(site, images, folder).start(replicas, networks, build_images=True)
         wait_until_all_serve(site)
         yield site
 

@@ -39,7 +39,7 @@ MAX_LINES = 31
 def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v2, tmp_path, show):
     assert len((AGENT_LINES + COMPOSE_FILE + SETTINGS).splitlines()) <= MAX_LINES
     (build, start), deploy, _, (reload,) = blocks_of(README, "Put your application behind HAProxy")
-    assert build == "~/gossip/images/build"  # which the fixture `images` has run
+    assert build == "~/gossip/images/build"  # this host is offline, so test_readme_projects.py runs it
     project = tmp_path / "shop"
     write_django_shop(project, "gossip-django")
     with docker_hosts(1) as rig:
@@ -58,22 +58,23 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
         eventually(lambda: serving() == names, 120, "all web containers serve")
 
         members, shown_members = session_of(README, "List its members")
-        status, shown_status = session_of(ROOT / "docs/howto/compose.md", "Check the servers")
-        commands, shown = members + status, shown_members + shown_status
+        assert shapes(typed(*members).splitlines()) == shapes(shown_members)
+
+        (status,), shown_status = session_of(ROOT / "docs/howto/compose.md", "Check the servers")
         printed = []
 
         def prints_what_is_shown():
-            printed[:] = typed(*(f"{each} || true" for each in commands)).splitlines()
-            return shapes(shown) <= shapes(printed)
+            printed[:] = typed(f"{status} || true").splitlines()
+            return shapes(shown_status) <= shapes(printed)
 
-        eventually(prints_what_is_shown, 60, lambda: "the README's output instead of\n" + "\n".join(printed))
+        eventually(prints_what_is_shown, 60, lambda: "the manual's output instead of\n" + "\n".join(printed))
 
         (project / "release").write_text("2")
         with rig.on_switch(), Visitors((host.address, 80)) as visitors:
             typed(*deploy)
         show(f"deploy: {visitors}")
         assert (visitors.failures, visitors.broken_pages, visitors.latest_releases) == ({}, 0, {"2"})
-        assert len(re.findall(r"container shop-web-\d\n", typed(f"{commands[-1]} || true"))) == 3
+        assert len(re.findall(r"container shop-web-\d\n", typed(f"{status} || true"))) == 3
 
         with authority_on(rig, tmp_path / "pebble") as authority:
             tls = ssl.create_default_context(cafile=authority.root)

@@ -9,7 +9,7 @@ import pytest
 
 from gossip.drain.holds import Phase, holds_in
 from tests.support.agents import OURS, SERF
-from tests.support.readme import README
+from tests.support.readme import README, blocks_of
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 
@@ -118,7 +118,7 @@ def test_the_manuals_recipes_for_the_host_list_and_for_a_command_that_hangs(site
 
 @pytest.mark.system
 def test_the_readmes_deploy_runs_the_release_script(site):
-    (command,) = (line for line in README.read_text().splitlines() if line.startswith("gossip deploy"))
+    _, _, (command,), _ = blocks_of(README, "Put your application behind HAProxy")
     host = site.hosts[0]
     (host.folder / "release").write_text('#!/bin/sh\necho "$1" >installed\n')
     (host.folder / "release").chmod(0o755)
