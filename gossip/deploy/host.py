@@ -13,6 +13,8 @@ from gossip.errors import GossipError
 
 PRESENT = ("alive", "leaving")
 """The statuses of a member that responds to queries."""
+REDIRECT_LOOP = "redirects in a loop"
+"""The words by which a later command recognises a loop in a failed hold, whose reason is only text."""
 
 Headers = Mapping[str, str]
 
@@ -51,10 +53,11 @@ class ClusterView(NamedTuple):
 
 
 class CheckScope(Enum):
-    """How much of a page a probe requests. Each scope includes the previous scopes."""
+    """How much of a page a probe judges. Each scope includes the previous scopes."""
 
     FIRST_RESPONSE = auto()
     REDIRECTS = auto()
+    AMBIGUOUS_LOOPS = auto()  # a redirect loop fails even if a working site could show it to its own host
     ASSETS = auto()
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
 from gossip.deploy.host import (
+    REDIRECT_LOOP,
     CheckScope,
     ClusterView,
     DeployHost,
@@ -63,6 +64,7 @@ class Steps:
         self.require_wanted: Callable[[ClusterView], None] = own.require_hold
         self.check_headers: dict[Target, dict[str, str]] = {}
         self._tcp_targets: Sequence[Target] = ()  # get no HTTP request
+        self._worked_before: set[Target] = set()  # have passed ``--check`` before the deploy's command
         self._warnings: list[str] = []
         self._phase, self._phase_began = "", host.now()
         self._durations: dict[str, float] = {}
@@ -332,7 +334,7 @@ class Steps:
         found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
         if not found and not (target.is_role and target.tag in advertised(me.tags)):
             return ProbeResult(NOT_ADVERTISED)
-        scope = CheckScope.ASSETS if self.options.check_assets else CheckScope.REDIRECTS
+        scope = self._scope_of(target, me)
         for endpoint in found:
             for check in self.checks_of(target):
                 result = await self.host.probe(endpoint, check, headers, deadline - self.host.now(), scope)
@@ -341,6 +343,31 @@ class Steps:
                 if result.warning:
                     self.warn(result.warning)
         return ProbeResult()
+
+    def _scope_of(self, target: Target, me: MemberView) -> CheckScope:
+        if self.options.check_assets:
+            return CheckScope.ASSETS
+        holds = (hold for hold in holds_in(me.tags) if hold.includes(target))
+        is_drained_for_loop = any(REDIRECT_LOOP in hold.reason for hold in holds)
+        if is_drained_for_loop or target in self._worked_before:
+            return CheckScope.AMBIGUOUS_LOOPS
+        return CheckScope.REDIRECTS
+
+    async def check_previous_release(self) -> None:
+        """Note which targets pass ``--check`` now. A later redirect loop is then the new release's fault."""
+        if not self.options.check or self.options.check_assets:
+            return
+        me = (await self.own.view()).me
+        self._worked_before = {target for target in self.targets if await self._passes_now(target, me)}
+
+    async def _passes_now(self, target: Target, me: MemberView) -> bool:
+        found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
+        for endpoint in found:
+            for check in self.checks_of(target):
+                result = await self.host.probe(endpoint, check, headers, 0.0, CheckScope.AMBIGUOUS_LOOPS)
+                if result.problem:
+                    return False
+        return bool(found)
 
     def checks_of(self, target: Target) -> tuple[str, ...]:
         """Return the paths to request from `target`. The path "" only opens a connection."""

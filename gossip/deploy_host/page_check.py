@@ -2,9 +2,9 @@
 
 from collections.abc import Generator
 
-from gossip.deploy.host import CheckScope, ProbeResult
+from gossip.deploy.host import REDIRECT_LOOP, CheckScope, ProbeResult
 from gossip.deploy_host.http_response import Response
-from gossip.deploy_host.redirects import SCHEME_HEADER, Ending, LastHop, follow, scheme_of
+from gossip.deploy_host.redirects import SCHEME_HEADER, Ending, LastHop, follow, request_for, scheme_of
 from gossip.system.http_check import CheckRequest
 from gossip.text.phrases import shortened
 
@@ -20,12 +20,8 @@ def check_page(subject: str, request: CheckRequest, response: Response, scope: C
     last = yield from follow(request, response)
     path, status = shown_path(last.request), last.response.status
     if last.ending is Ending.LOOP:
-        loop = f"{subject} redirects in a loop at {path}{_loop_advice(last)}"
-        # The site's own proxy may announce HTTPS with another header. Only the assets need the page itself.
-        has_guessed_https = scheme_of(request) == "http" and _repeats_https_redirect(last)
-        if has_guessed_https and scope is not CheckScope.ASSETS:
-            return ProbeResult(warning=loop)
-        return ProbeResult(loop)
+        loop = f"{subject} {REDIRECT_LOOP} at {path}{_loop_advice(last)}"
+        return ProbeResult(warning=loop) if _is_loop_tolerated(request, last, scope) else ProbeResult(loop)
     if status >= 500:
         return ProbeResult(f"{subject} redirects to {path}, which returns {status}")
     if not last.response.is_success:  # another host or another backend may serve the page
@@ -39,6 +35,22 @@ def check_page(subject: str, request: CheckRequest, response: Response, scope: C
 def shown_path(request: CheckRequest) -> str:
     """Return the path for a message. The query may hold a secret, or change with each attempt."""
     return shortened(request.path.partition("?")[0], MAX_SHOWN_PATH)
+
+
+def _is_loop_tolerated(first: CheckRequest, last: LastHop, scope: CheckScope) -> bool:
+    """Return whether visitors may get the page, although the check's `first` request has led to a loop."""
+    if scope is CheckScope.ASSETS:  # the assets cannot be checked without the page
+        return False
+    if _repeats_https_redirect(last) and scheme_of(first) == "http":
+        return True  # the site's own proxy may announce HTTPS with another header
+    if scope is CheckScope.AMBIGUOUS_LOOPS:
+        return False
+    if _repeats_https_redirect(last):
+        return True  # the application may trust the header only from the load balancers
+    # The application may redirect every path to a login page that another backend serves.
+    following = request_for(last.response.header("location"), last.request)
+    redirects_to_itself = following is not None and shown_path(following) == shown_path(last.request)
+    return redirects_to_itself and shown_path(last.request) != shown_path(first)
 
 
 def _repeats_https_redirect(last: LastHop) -> bool:

@@ -68,4 +68,7 @@ def application(environ, start_response):
     if environ["PATH_INFO"] in ("/healthz", *files):
         start("200 OK", [])
         return [b"/* */"]
+    if RELEASE == "external-login" and "HTTP_COOKIE" not in environ:
+        start("302 Found", [("Location", f"/auth/?next={environ['PATH_INFO']}")])
+        return []
     return django(environ | {"wsgi.url_scheme": "http"}, start)  # gunicorn trusts any client on loopback

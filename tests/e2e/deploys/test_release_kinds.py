@@ -34,12 +34,12 @@ def long(*values):
 
 
 class Shop:
-    def __init__(self, site, kind):
+    def __init__(self, site, kind, release="first"):
         self.address = site.add_balancer(SITES[kind]).address, HTTP_PORT
         for host in site.add_hosts(3, application=None):
             (host.folder / "release.sh").symlink_to(RELEASE_SCRIPT)
             (host.folder / "application.py").symlink_to(Path(__file__).with_name("release_kinds.py"))
-            host.run("./release.sh", "first")
+            host.run("./release.sh", release)
         site.wait_until_idle()
         self.host = site.hosts[0]
 
@@ -158,6 +158,14 @@ def test_good_release_passes_and_so_do_the_documented_limits(site, release):
     with shop.visitors() as visitors:
         assert_passed(shop.deploy(release))
     assert release in visitors.releases
+
+
+@pytest.mark.soak
+def test_site_whose_login_is_on_another_backend_can_deploy_and_undrain(site):
+    shop = Shop(site, "tutorial", "external-login")
+    for done in (shop.deploy("external-login", "--check /"), shop.host.gossip("undrain", "--check=/")):
+        assert done.returncode == 0, done.stderr
+        assert re.search("warning: .* in a loop at /auth/", done.stderr)
 
 
 @pytest.mark.soak

@@ -18,7 +18,7 @@ from gossip.deploy_host.service_probe import probe
 from gossip.system.http_check import CheckRequest
 from tests.support.isolation import free_block
 
-FIRST_RESPONSE, REDIRECTS, ASSETS = CheckScope
+FIRST_RESPONSE, REDIRECTS, AMBIGUOUS_LOOPS, ASSETS = CheckScope
 SCRIPT = '<script src="/é.js"></script>'
 PAGE_REQUEST = CheckRequest(("127.0.0.1", 80), "http://shop/en/page", {})
 
@@ -111,9 +111,18 @@ def test_redirect_to_no_page_fails_except_in_a_repeated_check(check, pages, prob
 
 def test_endless_redirect_to_https_fails_if_the_site_has_https_or_the_assets_are_needed(check):
     pages = {"/": to("https://shop/")}
-    assert "must trust X-Forwarded-Proto" in check(pages, REDIRECTS).warning
-    assert "loop" in check(pages, REDIRECTS, headers={"x-forwarded-proto": "https"}).problem
+    assert "must trust X-Forwarded-Proto" in check(pages, AMBIGUOUS_LOOPS).warning
+    assert "loop" in check(pages, AMBIGUOUS_LOOPS, headers={"x-forwarded-proto": "https"}).problem
     assert "loop" in check(pages, ASSETS).problem
+
+
+@pytest.mark.parametrize(
+    "pages", [{"/": to("https://shop/")}, {"/": to("/auth?next=1"), "/auth?next=1": to("/auth?next=1")}]
+)
+def test_loop_that_a_working_site_can_show_to_its_own_host_only_warns_by_default(check, pages):
+    headers = {"x-forwarded-proto": "https"}
+    assert "loop" in check(pages, REDIRECTS, headers=headers).warning
+    assert "loop" in check(pages, AMBIGUOUS_LOOPS, headers=headers).problem
 
 
 def test_check_says_that_only_the_substitute_host_has_passed(check):
