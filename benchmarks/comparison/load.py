@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import cycle
 
+import h11
 import trio
 
-from lb.demo.http import END_OF_HEAD, HttpError, parse_response_head
 from tests.support.waiting import eventually
 
 REQUEST_TIMEOUT = 5.0
@@ -33,12 +33,14 @@ class Request:
     method: str = "GET"
     path: str = "/"
 
-    def encode(self) -> bytes:
-        """Return the request as HTTP/1.1."""
-        body = POST_BODY if self.method == "POST" else ""
-        length = f"Content-Length: {len(body)}\r\n" if body else ""
-        head = f"{self.method} {self.path} HTTP/1.1\r\nHost: app.test\r\nConnection: close\r\n{length}"
-        return f"{head}\r\n{body}".encode()
+    def encode(self, http: h11.Connection) -> bytes:
+        """Return the bytes that send the request on the connection `http`."""
+        body = POST_BODY.encode() if self.method == "POST" else b""
+        headers = [("Host", "app.test"), ("Connection", "close")]
+        if body:
+            headers.append(("Content-Length", str(len(body))))
+        head = h11.Request(method=self.method, target=self.path, headers=headers)
+        return http.send(head) + http.send(h11.Data(body)) + http.send(h11.EndOfMessage())
 
 
 @dataclass
@@ -102,26 +104,29 @@ async def _perform(address: Address, exchange: Exchange, seconds: float) -> None
         with trio.fail_after(seconds), trio.socket.socket() as connection:
             await connection.connect(address)
             stream = trio.SocketStream(connection)
-            await stream.send_all(exchange.request.encode())
-            _check_response(b"".join([chunk async for chunk in stream]))
+            http = h11.Connection(h11.CLIENT)
+            await stream.send_all(exchange.request.encode(http))
+            exchange.failure = _parse_failure(http, b"".join([chunk async for chunk in stream]))
     except trio.TooSlowError:
         exchange.failure = "timed out"
     except trio.BrokenResourceError:
         exchange.failure = "connection lost"
     except OSError as error:
         exchange.failure = os.strerror(error.errno or 0).lower()  # Trio's own text includes the address
-    except HttpError as error:
-        exchange.failure = str(error)
     exchange.ended = time.time()
 
 
-def _check_response(response: bytes) -> None:
-    """Raise HttpError unless `response` is a complete 200."""
-    head, separator, body = response.partition(END_OF_HEAD)
-    if not separator:
-        raise HttpError("no response")
-    parsed = parse_response_head(head)
-    if parsed.status != 200:
-        raise HttpError(f"status {parsed.status}")
-    if len(body) < parsed.length:
-        raise HttpError("incomplete response")
+def _parse_failure(http: h11.Connection, response: bytes) -> str:
+    """Return why `response` is not a complete 200, or "" if it is."""
+    http.receive_data(response)
+    http.receive_data(b"")
+    has_head = False
+    try:
+        while not isinstance(event := http.next_event(), h11.EndOfMessage):
+            if isinstance(event, h11.Response):
+                has_head = True
+                if event.status_code != 200:
+                    return f"status {event.status_code}"
+    except h11.RemoteProtocolError:
+        return "incomplete response" if has_head else "no response"
+    return ""

@@ -8,11 +8,11 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
+import h11
 import trio
 from msgspec import Struct
 
 from gossip.errors import os_reason
-from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, HttpError, make_request, parse_response_head
 
 REQUEST_TIMEOUT = 10.0
 MAX_IN_FLIGHT = 500
@@ -57,22 +57,20 @@ class ClientConnection:
         """Send one request. Return the status, the server's name and whether the connection is reusable.
 
         Raises:
-            OSError, trio.BrokenResourceError, HttpError: no complete response arrived.
+            OSError, trio.BrokenResourceError, h11.RemoteProtocolError: no complete response arrived.
         """
         if self._stream is None:
             self._stream = await trio.open_tcp_stream(self._target.host, self._target.port)
         target = self._target
-        await self._stream.send_all(make_request(target.host, target.method, target.path, closes=closes))
-        received = b""
-        while END_OF_HEAD not in received:
-            received += await self._receive(self._stream)
-            if len(received) > MAX_HEAD_BYTES:
-                raise HttpError("response head too long")
-        head, _, body = received.partition(END_OF_HEAD)
-        response = parse_response_head(head)
-        while len(body) < response.length:
-            body += await self._receive(self._stream)
-        return response.status, response.server, not (closes or response.closes)
+        headers = [("Host", target.host), ("Content-Length", "0")]
+        if closes:
+            headers.append(("Connection", "close"))
+        http = h11.Connection(h11.CLIENT)
+        request = h11.Request(method=target.method, target=target.path, headers=headers)
+        await self._stream.send_all(http.send(request) + http.send(h11.EndOfMessage()))
+        response = await _receive_response(self._stream, http)
+        server = dict(response.headers).get(b"x-served-by", b"")  # absent from HAProxy's own responses
+        return response.status_code, server.decode("latin-1"), http.their_state is h11.DONE
 
     def close(self) -> None:
         """Close the connection if it is open."""
@@ -80,11 +78,26 @@ class ClientConnection:
             self._stream.socket.close()
             self._stream = None
 
-    async def _receive(self, stream: trio.SocketStream) -> bytes:
-        chunk = await stream.receive_some(_CHUNK)
-        if not chunk:
-            raise HttpError("connection closed before the response was complete")
-        return bytes(chunk)
+
+async def _receive_response(stream: trio.SocketStream, http: h11.Connection) -> h11.Response:
+    """Read a complete response and return its head. The body is discarded."""
+    while not isinstance(response := await _next_event(stream, http), h11.Response):
+        pass  # an informational response, such as 103
+    while http.their_state is h11.SEND_BODY:
+        await _next_event(stream, http)
+    return response
+
+
+async def _next_event(stream: trio.SocketStream, http: h11.Connection) -> object:
+    try:
+        while (event := http.next_event()) is h11.NEED_DATA:
+            http.receive_data(await stream.receive_some(_CHUNK))
+    except h11.RemoteProtocolError as error:
+        # h11's messages quote the received data, so they would give each failure its own key in the tally.
+        _, is_closed = http.trailing_data
+        reason = "connection closed before the response was complete" if is_closed else "invalid response"
+        raise h11.RemoteProtocolError(reason) from error
+    return event
 
 
 class Load:
@@ -163,7 +176,7 @@ class Load:
         try:
             with trio.fail_after(REQUEST_TIMEOUT):
                 status, server, reusable = await connection.get(closes=closes)
-        except (OSError, trio.BrokenResourceError, trio.TooSlowError, HttpError) as error:
+        except (OSError, trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError) as error:
             tally.failures[_reason(error)] += 1
             return False
         finally:
@@ -180,6 +193,6 @@ class Load:
 def _reason(error: Exception) -> str:
     if isinstance(error, OSError):
         return os_reason(error)
-    if isinstance(error, HttpError):
+    if isinstance(error, h11.RemoteProtocolError):
         return str(error)
     return "timed out" if isinstance(error, trio.TooSlowError) else "connection lost"

@@ -8,11 +8,11 @@ import signal
 from functools import partial
 
 import click
+import h11
 import trio
 
-from lb.demo.http import END_OF_HEAD, MAX_HEAD_BYTES, make_response
-
 STOP_TIMEOUT = 2.0
+_CHUNK = 8192
 
 
 class WebServer:
@@ -52,41 +52,54 @@ class WebServer:
             scope.cancel()
 
     async def _handle(self, stream: trio.SocketStream) -> None:
+        http = h11.Connection(h11.SERVER)
         try:
             async with stream:
-                pending = b""
                 while not self._stopping:
-                    head, pending = await self._next_request(stream, pending)
-                    if not head:
+                    request = await self._next_request(stream, http)
+                    if request is None:
                         return
                     if self._delay:
                         await trio.sleep(self._delay)
-                    closes = self._stopping or b"\r\nConnection: close" in head
                     self.served += 1
-                    await stream.send_all(
-                        make_response(f"{self._name}\n".encode(), self._name, closes=closes)
-                    )
-                    if closes:
+                    await stream.send_all(self._encode_response(request, http))
+                    if http.our_state is h11.MUST_CLOSE:
                         return
-        except trio.BrokenResourceError:
-            pass  # a client may disconnect at any time
+        except (trio.BrokenResourceError, h11.ProtocolError):
+            pass  # a client may disconnect at any time, or send an invalid request
 
-    async def _next_request(self, stream: trio.SocketStream, pending: bytes) -> tuple[bytes, bytes]:
-        """Return the next request's head and the bytes after it; an empty head if the connection ends."""
-        while END_OF_HEAD not in pending:
-            chunk = await self._receive(stream)
-            pending += chunk
-            if not chunk or len(pending) > MAX_HEAD_BYTES:
-                return b"", b""
-        head, _, pending = pending.partition(END_OF_HEAD)
-        return head, pending
+    async def _next_request(self, stream: trio.SocketStream, http: h11.Connection) -> h11.Request | None:
+        """Return the next request's head, or None if the connection ends. Request bodies are discarded."""
+        while not isinstance(event := http.next_event(), h11.ConnectionClosed):
+            if isinstance(event, h11.Request):
+                return event
+            if isinstance(event, h11.EndOfMessage):
+                http.start_next_cycle()
+            elif event is h11.NEED_DATA:
+                http.receive_data(await self._receive(stream))
+        return None
+
+    def _encode_response(self, request: h11.Request, http: h11.Connection) -> bytes:
+        name = self._name.encode()
+        body = name + b"\n"
+        headers = [
+            (b"Content-Type", b"text/plain"),
+            (b"Content-Length", b"%d" % len(body)),
+            (b"X-Served-By", name),
+        ]
+        if self._stopping:
+            headers.append((b"Connection", b"close"))
+        encoded = http.send(h11.Response(status_code=200, reason="OK", headers=headers))
+        if request.method != b"HEAD":
+            encoded += http.send(h11.Data(body))
+        return encoded + http.send(h11.EndOfMessage())
 
     async def _receive(self, stream: trio.SocketStream) -> bytes:
         """Wait for data from the client. This is the only wait that `stop` interrupts."""
         with trio.CancelScope() as idle:
             self._idle.add(idle)
             try:
-                return bytes(await stream.receive_some(MAX_HEAD_BYTES))
+                return bytes(await stream.receive_some(_CHUNK))
             finally:
                 self._idle.discard(idle)
         return b""

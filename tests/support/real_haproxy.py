@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+import h11
 import trio
 
 from gossip.serf.members import MemberStatus
@@ -122,11 +123,11 @@ class GatedServer(WebServer):
         super().__init__(name, delay)
         self._gate = gate
 
-    async def _next_request(self, stream: trio.SocketStream, pending: bytes) -> tuple[bytes, bytes]:
-        head, pending = await super()._next_request(stream, pending)
-        if head:
+    async def _next_request(self, stream: trio.SocketStream, http: h11.Connection) -> h11.Request | None:
+        request = await super()._next_request(stream, http)
+        if request is not None:
             await self._gate.wait()
-        return head, pending
+        return request
 
 
 @asynccontextmanager

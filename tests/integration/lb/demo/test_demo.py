@@ -14,7 +14,6 @@ import trio
 from lb.cli import run as gossip_lb
 from lb.demo import load as load_module
 from lb.demo.cluster import LB, ChildProcesses, DemoCluster
-from lb.demo.http import MAX_BODY_BYTES, HttpError, make_request, make_response, parse_response_head
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.demo.log_reader import LogReader
 from lb.demo.runner import DemoRun, Screen, keep_command, run_demo, summary
@@ -30,41 +29,11 @@ from tests.support.waiting import TIMEOUT, eventually_async
 
 __all__ = ["folder"]
 
+REQUEST = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
+
 
 def quiet() -> Timeline:
     return Timeline(lambda line: None)
-
-
-# --- HTTP ---------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("closes", [False, True])
-def test_generated_response_is_parsed(closes: bool) -> None:
-    head, _, body = make_response(b"hello", "web-1", closes=closes).partition(b"\r\n\r\n")
-    answer = parse_response_head(head)
-    assert (answer.status, answer.length, answer.closes, answer.server) == (200, len(body), closes, "web-1")
-
-
-@pytest.mark.parametrize(
-    "head",
-    [
-        b"",
-        b"HELLO",
-        b"HTTP/1.1 abc OK",
-        b"HTTP/1.1 200 OK\r\nContent-Length: x",
-        b"HTTP/1.1 200 OK\r\nContent-Length: %d" % (MAX_BODY_BYTES + 1),
-    ],
-)
-def test_invalid_response_head_is_rejected(head: bytes) -> None:
-    with pytest.raises(HttpError):
-        parse_response_head(head)
-
-
-def test_largest_body_is_accepted() -> None:
-    assert (
-        parse_response_head(b"HTTP/1.1 200 OK\r\nContent-Length: %d" % MAX_BODY_BYTES).length
-        == MAX_BODY_BYTES
-    )
 
 
 # --- the web server -----------------------------------------------------------------------------------------
@@ -90,13 +59,33 @@ async def test_server_responds_with_its_name_and_supports_keep_alive() -> None:
 
 
 @pytest.mark.trio
+@pytest.mark.parametrize(
+    ("sent", "bodies"),
+    [
+        (b"OPTIONS * HTTP/1.0\r\n\r\n", [b"a\n"]),
+        (b"HEAD / HTTP/1.0\r\n\r\n", [b""]),
+        (b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\na b" + REQUEST, [b"a\n", b"a\n"]),
+        (b"GET / HTTP/1.1\r\nHost: x\r\nUpgrade: x\r\n\r\n" + REQUEST, [b"a\n", b"a\n"]),
+        (b"HELLO\r\n\r\n", []),
+    ],
+    ids=["probe", "HEAD", "body", "upgrade", "invalid"],
+)
+async def test_server_responds_once_to_each_valid_request(sent: bytes, bodies: list[bytes]) -> None:
+    async with web_servers("a") as ports, await trio.open_tcp_stream(HOST, ports["a"]) as stream:
+        await stream.send_all(sent)
+        await stream.send_eof()
+        _, *responses = b"".join([chunk async for chunk in stream]).split(b"HTTP/1.1 200 OK")
+    assert [each.partition(b"\r\n\r\n")[2] for each in responses] == bodies
+
+
+@pytest.mark.trio
 async def test_stopping_server_finishes_requests_and_closes_idle_connections() -> None:
     server = GatedServer("web-1", 0.0, gate := Gate())
     async with trio.open_nursery() as nursery:
         port = await nursery.start(partial(server.run, HOST, 0))
         idle = await trio.open_tcp_stream(HOST, port)
         busy = await trio.open_tcp_stream(HOST, port)
-        await busy.send_all(make_request(HOST, closes=False))
+        await busy.send_all(REQUEST)
         await eventually_async(lambda: gate.requests and len(server._idle) == 1)
         server.stop()
         gate.open()
@@ -111,7 +100,7 @@ async def test_stopping_server_finishes_requests_and_closes_idle_connections() -
 @pytest.mark.trio
 async def test_server_survives_disconnects_and_oversized_requests() -> None:
     async with web_servers("web-1", delay=0.05) as ports:
-        for payload in (b"x" * 20_000, make_request(HOST, closes=False)):
+        for payload in (b"x" * 20_000, REQUEST):
             stream = await trio.open_tcp_stream(HOST, ports["web-1"])
             await stream.send_all(payload)
             stream.setsockopt(trio.socket.SOL_SOCKET, trio.socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
@@ -241,8 +230,8 @@ async def _serve_once(reply: bytes, port: int, task_status) -> None:
             b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nno",
             "connection closed before the response was complete",
         ),
-        (b"x" * 20_000, "response head too long"),
-        (b"HELLO\r\n\r\n", "not an HTTP response: 'HELLO'"),
+        (b"x" * 20_000, "invalid response"),
+        (b"HELLO\r\n\r\n", "invalid response"),
     ],
 )
 async def test_anything_but_a_complete_200_response_counts_as_failed(reply: bytes, reason: str) -> None:

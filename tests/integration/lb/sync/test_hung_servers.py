@@ -10,7 +10,6 @@ from random import Random
 import pytest
 import trio
 
-from lb.demo.http import make_response
 from lb.demo.load import Load, LoadTarget
 from lb.policy.traffic import hung
 from lb.policy.traffic.hung import POLL_INTERVAL
@@ -121,7 +120,7 @@ async def test_server_with_a_live_agent_keeps_its_requests(site: HAProxySite) ->
 async def test_responsive_server_with_a_dead_agent_keeps_its_requests(site: HAProxySite) -> None:
     async def respond_only_to_probes(stream: trio.SocketStream) -> None:
         if (await stream.receive_some()).startswith(b"OPTIONS"):
-            await stream.send_all(make_response(b"", "silent", closes=True))
+            await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         else:
             await trio.sleep_forever()
 
