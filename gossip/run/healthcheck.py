@@ -28,7 +28,7 @@ def main() -> int:
     """Return 0 if the container is healthy, and 1 if it is not."""
     port = application_port(dict(os.environ))
     may_watch = sys.argv[1:2] == ["--watch"]
-    watch_until = time.monotonic() + WATCH_TIME if may_watch and _follows_success() else 0.0
+    watch_until = time.monotonic() + WATCH_TIME if may_watch and _consume_recent_success() else 0.0
     while is_marked() and _accepts_connections(port):
         if time.monotonic() >= watch_until:
             if may_watch:
@@ -59,7 +59,7 @@ def _accepts_connections(port: str) -> bool:
     return True
 
 
-def _follows_success() -> bool:
+def _consume_recent_success() -> bool:
     try:
         passed_at = os.lstat(PASSED_FILE).st_mtime
         os.unlink(PASSED_FILE)  # noqa: PTH108 - pathlib is slow to import

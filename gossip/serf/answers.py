@@ -106,14 +106,15 @@ class Answers:
         """
         relay = decode_relay(body)
         to = unpack_address(relay.addr, relay.port)
-        if self._is_known(to):
+        if self._admit_destination(to):
             self._swim.send_user(to, relay.message)
 
     @property
     def _me(self) -> Member:
         return self._swim.table.me
 
-    def _is_known(self, address: Address) -> bool:
+    def _admit_destination(self, address: Address) -> bool:
+        """Return whether replies may go to `address`. If not, count the unknown peer."""
         # An agent that uses an existing member's name is not in the member table. It still needs replies, so
         # that it can learn that it has lost the name conflict and must shut down.
         is_known = address in self._swim.table.name_at or self._swim.reclaims.is_claimant(address)
@@ -125,7 +126,7 @@ class Answers:
         if to == self._me.address:
             self._open_queries.receive(response)
             return
-        if not self._is_known(to):
+        if not self._admit_destination(to):
             return
         message = encode_serf(response)
         self._swim.send_user(to, message)

@@ -192,7 +192,7 @@ class AntiEntropy:
                 self._intents.receive_leave(LeaveIntent(ltime + 1, name), now)
             else:
                 clock.witness(ltime)
-                self._roster.has_left(name, ltime, now)
+                self._roster.apply_leave_report(name, ltime, now)
         members, latest = self._roster.members, 0
         for name, ltime in state.status_ltimes.items():
             if ltime > limit or name in left:

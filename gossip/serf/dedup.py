@@ -33,7 +33,7 @@ class RecentTimes(Generic[T]):
         self._ring: dict[int, tuple[int, dict[T, int]]] = {}
         self.minimum = 0  # earlier times are ignored: they predate this run, or were evicted
 
-    def is_news(self, time: int, thing: T, clock: int, size: int = 0) -> bool:
+    def add_if_new(self, time: int, thing: T, clock: int, size: int = 0) -> bool:
         """Record that `thing` was seen at Lamport time `time`; return whether it is new.
 
         `clock` is the current value of the Lamport clock. `size` counts towards `capacity_bytes`. If the

@@ -50,7 +50,7 @@ class UserEvents:
         if event.ltime < self.clock.time and self.recent.is_known(event.ltime, past, self.clock.time):
             return False  # the common case: gossip delivers each event about a dozen times
         time = self.clock.after(event.ltime)
-        is_news = self.recent.is_news(event.ltime, past, time, _size(past))
+        is_news = self.recent.add_if_new(event.ltime, past, time, _size(past))
         self.clock.time = time  # set last, so that a rejected event does not advance the clock
         return is_news
 

@@ -66,7 +66,7 @@ class Queries:
             RemoteProtocolError: the query's Lamport time is out of range, or the query buffer is full.
         """
         time = self.clock.after(query.ltime)
-        is_news = self.recent.is_news(query.ltime, query.id, time)
+        is_news = self.recent.add_if_new(query.ltime, query.id, time)
         self.clock.time = time  # set last, so that a rejected query does not advance the clock
         return is_news
 

@@ -119,7 +119,7 @@ class QueryExchange:
             )
         self.begin_input()
         try:
-            self._matches_filters(query)
+            self._run_filters(query)
         except RemoteProtocolError as error:
             raise LocalProtocolError(f"cannot query: {error}") from None
         self.begin_input()
@@ -137,7 +137,7 @@ class QueryExchange:
             RemoteProtocolError: the query's Lamport time is out of range, or its filters are too expensive;
                 nothing changed.
         """
-        is_for_us = not self._seen.is_known(query) and self._matches_filters(query)
+        is_for_us = not self._seen.is_known(query) and self._run_filters(query)
         if not self._seen.receive(query):
             return False
         if is_for_us:
@@ -185,8 +185,8 @@ class QueryExchange:
                 self._answers.respond(query, encode_conflict_response(answer), now)
                 return
 
-    def _matches_filters(self, query: Query) -> bool:
-        """Return whether the filters of `query` match this member.
+    def _run_filters(self, query: Query) -> bool:
+        """Return whether the filters of `query` match this member, and charge them to the effort budget.
 
         Raises:
             RemoteProtocolError: the filters exceed the remaining effort budget.

@@ -137,7 +137,7 @@ class CurrentSite:
         """
         async with self._lock:
             mode = self.site.mode
-            if not await mode.has_new_edit(self._target, self._have_files_changed, self._applier.check_now):
+            if not await mode.poll_for_edit(self._target, self._have_files_changed, self._applier.check_now):
                 self._applier.note_edit_result(None)  # the operator may have undone a rejected edit
                 return
             site = await self._verified(self.site.settings)

@@ -132,7 +132,7 @@ def prepare_files(site: Site, target: SyncTarget, *, is_frozen: bool) -> Restore
     """
     file, haproxy = target.file, target.haproxy
     restored = restore_servers(file, site.plan)
-    must_write = _must_write(site.settings, file, is_frozen=is_frozen)
+    must_write = _prepare_write(site.settings, file, is_frozen=is_frozen)
 
     def render(servers: Sequence[Registration] = restored.claims) -> bytes:
         return site.renderer.render(make_plan(servers, site.plan).plan)
@@ -160,7 +160,7 @@ def prepare_files(site: Site, target: SyncTarget, *, is_frozen: bool) -> Restore
     return restored
 
 
-def _must_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
+def _prepare_write(config: LbConfig, file: ConfigFile, *, is_frozen: bool) -> bool:
     """Return whether haproxy.cfg must be written before HAProxy reads it. Save a copy of damaged content."""
     found = read_from_disk(file)
     if found.is_intact and not is_frozen:

@@ -62,9 +62,8 @@ class DriftMonitor:
         self._logged: frozenset[str] = frozenset()  # the balancers whose drift has been logged
         self._wake = trio.Event()
 
-    @property
-    def drifted(self) -> dict[str, float]:
-        """The balancers that have drifted, and since when (Trio's time)."""
+    def refresh_drifted(self) -> dict[str, float]:
+        """Forget departed balancers. Return those that have drifted, and since when (Trio's time)."""
         self._digests.retain(peer_balancers(self._agent))
         return self._digests.drifted
 
@@ -134,7 +133,7 @@ class DriftMonitor:
         return True
 
     def _report(self) -> None:
-        drifted, now = self.drifted, trio.current_time()
+        drifted, now = self.refresh_drifted(), trio.current_time()
         for name in drifted.keys() - self._logged:
             extra = {"event": "lb.drift", "member": name, "for": Seconds(now - drifted[name]), "do": REMEDY}
             log.warning("another balancer has other servers", extra=extra)

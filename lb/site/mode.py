@@ -96,7 +96,7 @@ class GeneratedConfig:
     def follow_link(self, file: ConfigFile) -> None:
         """Do nothing: gossip-lb keeps writing the file that it found at its start."""
 
-    async def has_new_edit(self, *_: object) -> bool:
+    async def poll_for_edit(self, *_: object) -> bool:
         """Return True: only the operator writes a template, so each change of it is an edit."""
         return True
 
@@ -195,7 +195,7 @@ class InPlaceConfig:
         """Switch `file` to the new target of a symbolic link. Raise `ConfigError` if that is unusable."""
         file.follow_link(self.user_config_path)
 
-    async def has_new_edit(
+    async def poll_for_edit(
         self, target: SyncTarget, files_changed: Callable[[], bool], check_now: Callable[[], None]
     ) -> bool:
         """Return whether more than the managed blocks has changed, in this file or in HAProxy's others.

@@ -215,7 +215,7 @@ class BackendJudge:
         serving = {each: server for each, server in servers.items() if server.traffic.gets_requests}
         passed = [server.check for server in serving.values() if server.check.state is CheckState.PASSED]
         sending_5xx = (each for each in failing or servers if self._rates.has_sent_5xx(each, now))
-        is_failing_now = is_http and self._is_failing(name, recent, now)
+        is_failing_now = is_http and self._track_failing(name, recent, now)
         return BackendHealth(
             name,
             healthy=len(servers) - drained - down,
@@ -244,7 +244,8 @@ class BackendJudge:
             backlogged=tuple(sorted(each.server for each in findings.backlogs if each in servers)),
         )
 
-    def _is_failing(self, backend: str, recent: Responses, now: float) -> bool:
+    def _track_failing(self, backend: str, recent: Responses, now: float) -> bool:
+        """Record the recent responses of `backend`, and return whether to report it as failing."""
         if is_failing(recent):
             self._failing_seen[backend] = now
         elif not is_failing(recent, RECOVERED_SHARE):

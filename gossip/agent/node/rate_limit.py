@@ -95,7 +95,7 @@ class DatagramRateLimiter:
         self._reply_budget: int | None = None
         self._overdrawn_until = now  # after this time, no source has an empty bucket
 
-    def admits(self, source: Address, now: float) -> bool:
+    def admit(self, source: Address, now: float) -> bool:
         """Return whether to handle a datagram from `source`. If not, count the datagram as dropped."""
         if now > self._overdrawn_until:
             return True
@@ -159,7 +159,7 @@ class DatagramRateLimiter:
         """Finish handling the datagram. Packets sent after this do not count as replies."""
         self._reply_budget = None
 
-    def may_send(self, size: int, to: Address) -> bool:
+    def admit_outgoing(self, size: int, to: Address) -> bool:
         """Return whether a packet of `size` bytes may be sent to `to`. If not, count it as dropped."""
         if self._reply_budget is None or self._is_member(to):
             return True

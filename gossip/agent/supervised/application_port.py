@@ -55,7 +55,7 @@ class ApplicationPorts:
         self._proxied_since = math.inf
         self._has_seen_other_agent = False
 
-    def is_serving(self) -> bool:
+    def poll(self) -> bool:
         """Return whether the application serves one of the endpoints. Call this method repeatedly.
 
         Listeners come first, because a connection without a request shows in the application's log.
@@ -72,7 +72,7 @@ class ApplicationPorts:
         if _may_own(found):
             return self._accepts_at_any(found)
         others = list(self._other_listeners())
-        return self._is_proxied(others) and self._accepts_at_any(others)
+        return self._poll_proxy(others) and self._accepts_at_any(others)
 
     def loopback_only(self) -> list[int]:
         """Return the ports that are open only on loopback."""
@@ -96,7 +96,8 @@ class ApplicationPorts:
         connection.close()
         return not self._needs_accept or self._accepts_at_any(list(_tcp_listeners()))
 
-    def _is_proxied(self, others: Sequence[_Listener]) -> bool:
+    def _poll_proxy(self, others: Sequence[_Listener]) -> bool:
+        """Track how long the application has seemed to be behind a proxy; return whether that is enough."""
         if _listeners_at(self._gossip):
             self._has_seen_other_agent = True
         if self._has_seen_other_agent or not _may_own(others):

@@ -151,7 +151,7 @@ def _wait_for_port(
     began = time.monotonic()
     loopback_since = math.inf
     next_search, searches_with_listener = 1.0, 0
-    while not ports.is_serving():
+    while not ports.poll():
         waited = time.monotonic() - began
         if waited >= timeout:
             return False

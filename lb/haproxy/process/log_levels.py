@@ -53,7 +53,7 @@ class LogLevels:
         elif unquoted in self._prefixed:
             self._prefixed.remove(unquoted)
             return logging.DEBUG
-        if self._is_part_of_stop(text):
+        if self._track_stop(text):
             return logging.DEBUG
         if server := _SERVER.match(text):
             return self._server_level(server["name"], server["event"])
@@ -64,7 +64,7 @@ class LogLevels:
             return logging.WARNING
         return logging.DEBUG if line.startswith("[NOTICE]") or _RELOAD.match(text) else logging.INFO
 
-    def _is_part_of_stop(self, text: str) -> bool:
+    def _track_stop(self, text: str) -> bool:
         """Return whether `text` reports a normal step of a stop that the master was asked for."""
         if text.startswith(_STOP_BEGINS):
             self._is_stopping = True

@@ -44,7 +44,7 @@ def admission():
 def exhaust(admission, source, now):
     """Charge `source` until it is rejected, and return the total seconds charged."""
     used = 0.0
-    while admission.admits(source, now):
+    while admission.admit(source, now):
         admission.charge(source, 0.001, now)
         used += 0.001
     return used
@@ -80,7 +80,7 @@ def test_unknown_peers_share_one_budget():
 def test_unknown_peers_are_identified_by_host_not_port():
     limits = admission()
     exhaust(limits, STRANGER, 0.0)
-    assert not limits.admits(Address(STRANGER.host, 1), 0.0)
+    assert not limits.admit(Address(STRANGER.host, 1), 0.0)
 
 
 def test_flood_does_not_use_the_budget_of_other_members():
@@ -88,9 +88,9 @@ def test_flood_does_not_use_the_budget_of_other_members():
     for number in range(50):
         exhaust(limits, Address(f"10.1.1.{number}", 1), 0.0)
     exhaust(limits, OTHER, 0.0)
-    assert limits.admits(MEMBER, 0.0)
-    assert not limits.admits(OTHER, 0.0)
-    assert not limits.admits(Address("10.7.7.7", 1), 0.0)
+    assert limits.admit(MEMBER, 0.0)
+    assert not limits.admit(OTHER, 0.0)
+    assert not limits.admit(Address("10.7.7.7", 1), 0.0)
 
 
 def test_exhausted_budget_is_reported_once_per_charge():
@@ -102,7 +102,7 @@ def test_exhausted_budget_is_reported_once_per_charge():
 def test_charge_for_a_process_pause_is_capped():
     limits = admission()
     limits.charge(MEMBER, 60.0, 0.0)
-    assert limits.admits(MEMBER, 0.0)
+    assert limits.admit(MEMBER, 0.0)
 
 
 @pytest.mark.parametrize(("sources", "is_forgotten"), [(4, False), (5, True)])
@@ -112,7 +112,7 @@ def test_number_of_tracked_budgets_is_limited(monkeypatch, sources, is_forgotten
     exhaust(limits, MEMBER, 0.0)
     for number in range(sources - 1):
         limits.charge(Address(f"10.1.1.{number}", 1), 0.0, 0.0)
-    assert limits.admits(MEMBER, 0.0) is is_forgotten
+    assert limits.admit(MEMBER, 0.0) is is_forgotten
 
 
 @pytest.mark.parametrize("extra", [0, 1])
@@ -146,13 +146,13 @@ def test_unknown_peers_do_not_use_up_the_relays_of_members():
 
 def test_replies_to_unknown_peers_are_limited_by_the_request_size():
     limits = admission()
-    assert limits.may_send(9999, STRANGER)  # nobody asked
+    assert limits.admit_outgoing(9999, STRANGER)  # nobody asked
     limits.begin(100)
-    assert limits.may_send(100 * MAX_REPLY_RATIO, STRANGER)
-    assert not limits.may_send(1, STRANGER)
-    assert limits.may_send(9999, MEMBER)
+    assert limits.admit_outgoing(100 * MAX_REPLY_RATIO, STRANGER)
+    assert not limits.admit_outgoing(1, STRANGER)
+    assert limits.admit_outgoing(9999, MEMBER)
     limits.end()
-    assert limits.may_send(9999, STRANGER)
+    assert limits.admit_outgoing(9999, STRANGER)
     assert limits.answers_dropped == 1
 
 

@@ -136,7 +136,7 @@ class FullBuffer:
         time = self.clock + ahead
         self.clock = max(self.clock, time + 1)
         try:
-            is_new = self.buffer.is_news(time, size, self.clock, size)
+            is_new = self.buffer.add_if_new(time, size, self.clock, size)
         except RemoteProtocolError:
             newer = [each for at, sizes in self.buffer for each in sizes if at >= time]
             assert len(newer) == self.capacity or sum(newer) + size > self.capacity_bytes
