@@ -178,7 +178,7 @@ def test_a_replay_that_differs_fails_with_the_first_difference(tmp_path, data, c
     path.write_bytes(data.replace(stretch.digest, bytes(len(stretch.digest))))
     assert run(["sim", "replay-recording", str(path)]) == 1
     out, err = capsys.readouterr()
-    assert "equals" not in out
+    assert "the final state and every effect match" not in out
     assert (
         err == f"replay differs from the recording, which {decode_recording(data).writer} wrote:"
         " the state after window 1 differs from the recorded one\n"
