@@ -13,12 +13,14 @@ import sys
 import time
 from collections.abc import Sequence
 from enum import StrEnum
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
 from msgspec import Struct, json
 
+from tests.e2e.lb.namespace import run_in_namespace, scenario_main
 from tests.support.forked import Process
 from tests.support.load import REQUEST_TIMEOUT, Http, Traffic
 from tests.support.paths import ROOT
@@ -95,18 +97,10 @@ def perform(case: Case, site: Site) -> dict[str, object]:
     }
 
 
-def run_alone(case: Case, folder: Path) -> dict[str, Any]:
+def run_alone(case: Case, folder: Path) -> Any:
     """Run `case` in a new network namespace and return its results."""
-    program = ["unshare", "-n", sys.executable, "-m", "tests.e2e.lb.host_failures"]
-    command = [*program, str(folder), json.encode(case).decode()]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=3 * TIMEOUT, check=False)
-    assert done.returncode == 0, done.stderr
-    found: dict[str, Any] = json.decode(done.stdout)
-    return found
+    return run_in_namespace(__name__, folder, json.encode(case).decode())
 
 
 if __name__ == "__main__":
-    where, chosen = Path(sys.argv[1]), json.decode(sys.argv[2], type=Case)
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with Site(where) as started:
-        sys.stdout.write(json.encode(perform(chosen, started)).decode() + "\n")
+    scenario_main(partial(perform, json.decode(sys.argv[2], type=Case)))

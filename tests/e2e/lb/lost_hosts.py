@@ -5,19 +5,17 @@ Usage: ``unshare -n python -m tests.e2e.lb.lost_hosts DIRECTORY``
 The script prints, as JSON, after how many seconds the streams of each host were closed, and the log's count.
 """
 
-import json
 import signal
 import socket
 import subprocess
-import sys
 import time
 from collections import defaultdict
 from contextlib import suppress
-from pathlib import Path
 
 from tests.e2e.busy import application
+from tests.e2e.lb.namespace import scenario_main
 from tests.support.load import HTTP_PORT
-from tests.support.site import APPLICATION_PORT, TIMEOUT, Site
+from tests.support.site import APPLICATION_PORT, TIMEOUT
 from tests.support.waiting import eventually
 
 TCP_PORT = 6379
@@ -92,6 +90,4 @@ def perform(site):
 
 
 if __name__ == "__main__":
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    with Site(Path(sys.argv[1])) as started:
-        sys.stdout.write(json.dumps(perform(started)))
+    scenario_main(perform)
