@@ -168,6 +168,6 @@ class DeployHost(Protocol):
         """Return the command's exit code, or None if it is still running after `seconds`."""
         ...
 
-    def has_leftover_processes(self) -> bool:
+    def poll_leftover_processes(self) -> bool:
         """Return whether the command has exited and left processes behind in its process group."""
         ...

@@ -84,8 +84,8 @@ class ChildCommand:
         if self._process is not None and self.is_running:
             os.kill(self._process.pid, signal.SIGTERM)
 
-    def has_leftovers(self) -> bool:
-        """Return whether a child of this process is still running in this process's group."""
+    def poll_leftovers(self) -> bool:
+        """Reap exited children, and return whether a child is still running in this process's group."""
         self._reap()
         try:
             os.waitid(os.P_PGID, os.getpgrp(), os.WEXITED | os.WNOHANG | os.WNOWAIT)

@@ -204,9 +204,9 @@ class RealHost:
         assert self._command is not None
         return self._command.wait(seconds)
 
-    def has_leftover_processes(self) -> bool:
+    def poll_leftover_processes(self) -> bool:
         """Return whether the command has left processes behind in its process group."""
-        return self._command is not None and self._command.has_leftovers()
+        return self._command is not None and self._command.poll_leftovers()
 
     @contextmanager
     def _connected(self) -> Iterator[Client]:

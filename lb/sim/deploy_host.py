@@ -298,7 +298,7 @@ class SimulatedDeploy:
             await _suspend(seconds)
         return self._exit_code
 
-    def has_leftover_processes(self) -> bool:
+    def poll_leftover_processes(self) -> bool:
         """Return False: the simulated command leaves nothing behind."""
         return False
 

@@ -75,19 +75,20 @@ class BusyServers:
         are_last = bool(busy) and not any(is_substitute(each.view) for each in backend.records)
         if not are_last and not backend.excess_delay(EPISODE_DELAY):
             return []
-        if self._is_falling_behind(backend, now) or not are_last or backend.rules.has_own_fallback:
+        episode = self._update_episode(backend, now)
+        if episode.is_falling_behind or not are_last or backend.rules.has_own_fallback:
             return []
         if any(each.view.is_usable for each in backend.records):
             return [each.name for each in busy if each.view.is_usable and each.view.check.is_changing]
         return [each.name for each in busy if each.view.is_down]
 
-    def _is_falling_behind(self, backend: Backend, now: float) -> bool:
+    def _update_episode(self, backend: Backend, now: float) -> _Episode:
         waiting = sum(each.waiting for each in backend.records)
         episode = self._episodes.get(backend.name)
         if episode is None or now >= episode.until:
             episode = self._episodes[backend.name] = _Episode(backend.served)
         episode.update(waiting, backend.served, now)
-        return episode.is_falling_behind
+        return episode
 
 
 def is_substitute(server: ServerView) -> bool:

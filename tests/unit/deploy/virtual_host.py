@@ -162,5 +162,5 @@ class VirtualHost:
         await self.sleep(seconds)
         return self.exit_code if self.time >= self._command_ends else None
 
-    def has_leftover_processes(self):
+    def poll_leftover_processes(self):
         return self.time < self._command_ends + self.leftover_time
