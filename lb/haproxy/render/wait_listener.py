@@ -47,12 +47,14 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the lines that receive and hold a request of `proxy`, and prepare its second pass."""
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
-    yield "# Each backend has a local socket with its name. The script gets the frontends' own maxconn"
-    yield "# values, if any, and holds a request until a server is UP or the milliseconds have passed."
+    yield "# Each backend has a local socket with its name. The script holds a request until a server is UP"
+    yield "# or the milliseconds have passed. Waiting requests must not fill a frontend, so lb_frontends"
+    yield "# lists /NAME=MAXCONN for each frontend that has its own limit."
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
-    yield "# Do not retry a request that the first pass may retry, or that must not run twice."
+    yield "# Only one pass may retry. The script sets lb_untried unless the request came here after a failed"
+    yield "# attempt, in which case its first pass retries. A request such as a POST must not run twice."
     yield from _retry_rules(proxy, listener, is_backend)
     yield from wait_cookie.restore_in_request(proxy, is_backend)
 
