@@ -83,7 +83,7 @@ class SimulatedDeploy:
     def __init__(
         self, site: Site, name: str, procedure: Procedure, options: Options, command: DeployCommand
     ) -> None:
-        self.name = name
+        self.host_name = name
         self.options = options
         self.on_command: Callable[[], None] = lambda: None  # called when the command starts
         self.on_exit: list[Callable[[DeployOutcome], None]] = []
@@ -110,7 +110,7 @@ class SimulatedDeploy:
 
     def __str__(self) -> str:
         """Return the deploy's name for the log."""
-        return f"deploy {self.options.id} on {self.name}"
+        return f"deploy {self.options.id} on {self.host_name}"
 
     # --- the process
 
@@ -121,7 +121,7 @@ class SimulatedDeploy:
     def kill(self) -> None:
         """End the process as SIGKILL does. Its command keeps running."""
         self.is_running, self.ended_at = False, self._cluster.now
-        self._agents[self.name].owners.discard(self.options.id)
+        self._agents[self.host_name].owners.discard(self.options.id)
 
     def close_output(self) -> None:
         """Close the ssh connection that has started the process."""
@@ -136,7 +136,7 @@ class SimulatedDeploy:
 
     def observe(self, effects: Sequence[Effect]) -> None:
         """Take the responses to the open query from the agent's effects."""
-        if self._awaited is None or self._agent is not self._agents[self.name]:
+        if self._awaited is None or self._agent is not self._agents[self.host_name]:
             return
         token, members = self._awaited
         for effect in effects:
@@ -164,8 +164,8 @@ class SimulatedDeploy:
 
     def _connected(self) -> SimulatedHoldKeeper:
         """Return the agent. A request fails if the agent has restarted since the previous request."""
-        if self._agent is None and self._agents[self.name].responds:
-            self._agent = self._agents[self.name]
+        if self._agent is None and self._agents[self.host_name].responds:
+            self._agent = self._agents[self.host_name]
             self._agent.owners.add(self.options.id)
             self._connections += 1
         if self._agent is None or not self._agent.responds:
@@ -184,7 +184,7 @@ class SimulatedDeploy:
 
     def wall_time(self) -> float:
         """Return the time by this host's clock."""
-        return self._cluster.now + self._cluster.hosts[self.name].offset
+        return self._cluster.now + self._cluster.hosts[self.host_name].offset
 
     def random(self) -> float:
         """Return a random number from 0 to 1."""
@@ -220,9 +220,9 @@ class SimulatedDeploy:
         }
         if self.command_started_at is None:
             self.has_seen_own_failure |= any(
-                h.phase is Phase.FAILED for h in holds_in(members[self.name].tags)
+                h.phase is Phase.FAILED for h in holds_in(members[self.host_name].tags)
             )
-        return ClusterView(members.pop(self.name), list(members.values()), self._connections)
+        return ClusterView(members.pop(self.host_name), list(members.values()), self._connections)
 
     async def recently_gone(self, seconds: float) -> Collection[str]:
         """Return the members that left or failed in the last `seconds`."""
@@ -267,7 +267,7 @@ class SimulatedDeploy:
         self, endpoint: Endpoint, check: str, headers: Headers, wait: float, scope: CheckScope
     ) -> ProbeResult:
         """Return whether `endpoint` is ready."""
-        process = self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1])
+        process = self._servers.ports_of(self._cluster.hosts[self.host_name]).get(endpoint[1])
         if process is not None and check and process.release is Release.HANG:
             await _suspend(PROBE_TIMEOUT)
             return ProbeResult("no response")
@@ -277,7 +277,7 @@ class SimulatedDeploy:
 
     def listener(self, endpoint: Endpoint) -> object:
         """Return the process that listens at `endpoint`, or an empty tuple."""
-        return self._servers.ports_of(self._cluster.hosts[self.name]).get(endpoint[1], ())
+        return self._servers.ports_of(self._cluster.hosts[self.host_name]).get(endpoint[1], ())
 
     def is_output_closed(self) -> bool:
         """Return whether the ssh connection has closed."""
@@ -306,12 +306,12 @@ class SimulatedDeploy:
 
     def _replace_server(self) -> None:
         if self.is_command_running:
-            self._servers.stop(self._cluster.hosts[self.name])
+            self._servers.stop(self._cluster.hosts[self.host_name])
             delay = self._command.duration / 2 + self._command.startup_time
             self._cluster.schedule.at(self._cluster.now + delay, self._start_server)
 
     def _start_server(self) -> None:
-        host = self._cluster.hosts[self.name]
+        host = self._cluster.hosts[self.host_name]
         if self._command.release is not Release.CRASH and not self._servers.runs(host):
             self._servers.listen(host)
             for process in self._servers.ports_of(host).values():
@@ -320,7 +320,7 @@ class SimulatedDeploy:
                 self._cluster.schedule.at(self._cluster.now + DEATH_DELAY, self._die)
 
     def _die(self) -> None:
-        host = self._cluster.hosts[self.name]
+        host = self._cluster.hosts[self.host_name]
         if any(process.release is Release.DIES for process in self._servers.ports_of(host).values()):
             self._servers.stop(host)
 

@@ -3,9 +3,11 @@
 A deploy may break a promise only if it has said so in a warning. Each warning excuses only the load balancers
 that it names.
 
+A deploy publishes its state in a tag, its *hold*. The load balancers give it a *turn* to run its command.
+
 `RecoveryCheck` has the invariant that a site serves again without an operator, once its applications are
-healthy. `lb.sim.availability` excuses every server that a deploy has left drained. This invariant does so
-only if its release is bad, or if its deploy was killed or interrupted, so that nobody knows what it runs.
+healthy. A server may then stay drained only if its release is bad or unknown. A release is unknown after its
+deploy was killed or interrupted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -62,7 +64,9 @@ class DeployCheck:
     def note_tick(self) -> None:
         """Note the deploys that no longer have a turn, because a load balancer has lost their agents."""
         for deploy in (each for each in self._deploys if each.is_command_running):
-            self._lost.update((name, deploy) for name in self._balancers if self._has_lost(name, deploy.name))
+            self._lost.update(
+                (name, deploy) for name in self._balancers if self._has_lost(name, deploy.host_name)
+            )
 
     def _has_lost(self, balancer: str, agent: str) -> bool:
         """Return whether `agent` has been gone for `ABSENT_TIME`, or is unknown to a restarted `balancer`."""
@@ -80,16 +84,21 @@ class DeployCheck:
     def note_request(self, balancer: str, server: Server) -> None:
         """Check a request that `balancer` sends to `server` now."""
         for deploy in self._deploys:
-            is_changing = deploy.is_command_running and deploy.name == server.member
+            is_changing = deploy.is_command_running and deploy.host_name == server.member
             if not is_changing or self._is_superseded(deploy):
                 continue
             if not deploy.announced_risks(balancer) & _NEW_REQUESTS:
                 self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
 
     def _is_superseded(self, deploy: SimulatedDeploy) -> bool:
-        """Return whether `deploy` was killed, and the operator has deployed again in spite of its command."""
+        """Return whether `deploy` has ended, and a later deploy on its host has started a command.
+
+        A killed deploy leaves its command running. While a deploy runs, its `ended_at` is infinite.
+        """
         later = (
-            each for each in self._deploys if each.name == deploy.name and each.started_at >= deploy.ended_at
+            each
+            for each in self._deploys
+            if each.host_name == deploy.host_name and each.started_at >= deploy.ended_at
         )
         return any(each.command_started_at is not None for each in later)
 
@@ -101,46 +110,45 @@ class DeployCheck:
 
     def _expect_no_requests(self, deploy: SimulatedDeploy) -> None:
         for name, balancer in self._balancers.items():
-            if balancer.haproxy.requests_at(deploy.name) and not deploy.announced_risks(name):
+            if balancer.haproxy.requests_at(deploy.host_name) and not deploy.announced_risks(name):
                 self._fail(NO_REQUEST, f"{name} has a request in flight as the command of {deploy} starts")
 
     def _expect_no_later_command(self, deploy: SimulatedDeploy) -> None:
         for other in self._deploys:
-            has_run = other.name == deploy.name and other.command_started_at is not None
+            has_run = other.host_name == deploy.host_name and other.command_started_at is not None
             if has_run and other.started_at > deploy.started_at + START_TIME:
                 self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
 
     def _expect_within_limit(self, deploy: SimulatedDeploy) -> None:
         """Check how many commands are running in the backend of `deploy`."""
         hosts = self._site.cluster.hosts
-        pool = hosts[deploy.name].tags.get(POOL)
+        pool = hosts[deploy.host_name].tags.get(POOL)
         peers = {name for name, host in hosts.items() if host.tags.get(POOL) == pool}
-        # The hold of a killed deploy has failed, so a later deploy, such as a rollback, goes ahead.
-        running = [d for d in self._deploys if d.is_command_running and d.is_running and d.name in peers]
-        if len({each.name for each in running}) < len(running):
+        # A command that outlives its killed deploy does not count, because it must not block a rollback.
+        running = [d for d in self._deploys if d.is_command_running and d.is_running and d.host_name in peers]
+        if len({each.host_name for each in running}) < len(running):
             self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
-        for name in self._balancers:
-            connected = [each for each in running if self._needs_turn(each, name)]
-            if len(connected) > deploy_limit(PLAN.max_unavailable, len(peers)):
-                self._fail(
-                    self._limit_rule(MAX_UNAVAILABLE), f"{name} has allowed {', '.join(map(str, connected))}"
-                )
+        for balancer in self._balancers:
+            counted = [each for each in running if self._counts_toward_limit(each, balancer)]
+            if len(counted) > deploy_limit(PLAN.max_unavailable, len(peers)):
+                detail = f"{balancer} has allowed {', '.join(map(str, counted))}"
+                self._fail(self._limit_rule(MAX_UNAVAILABLE), detail)
 
     def _limit_rule(self, usual: str) -> str:
         """Return the invariant that a rollout breaks by exceeding its limit."""
         return NOT_WIDENED if self._site.servers.shared_faults.has_had_outage else usual
 
-    def _needs_turn(self, deploy: SimulatedDeploy, balancer: str) -> bool:
-        """Return whether `balancer` is in contact with `deploy`, whose host had no fault of its own."""
+    def _counts_toward_limit(self, deploy: SimulatedDeploy, balancer: str) -> bool:
         if deploy.announced_risks(balancer) & _NO_CONTACT or (balancer, deploy) in self._lost:
-            return False
-        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.name, -1.0)
+            return False  # a load balancer cannot limit a deploy with which it has no contact
+        # The repair of a broken host needs no turn, because that host gets no requests anyway.
+        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name, -1.0)
         return down_at < deploy.started_at and not deploy.has_seen_own_failure
 
     def expect_reached(self, release: str, *, at_most: int) -> None:
         """Check on how many hosts the command of the release with this name has run."""
         deploys = (each for each in self._deploys if each.options.id.endswith(RELEASE_SEPARATOR + release))
-        hosts = sorted({each.name for each in deploys if each.command_started_at is not None})
+        hosts = sorted({each.host_name for each in deploys if each.command_started_at is not None})
         if len(hosts) > at_most:
             self._fail(self._limit_rule(CONTAINED), f"{release} has reached {', '.join(hosts)}")
 
@@ -148,7 +156,7 @@ class DeployCheck:
         """Check the outcome of `deploy`."""
         if outcome.exit_code:
             return
-        host = self._site.cluster.hosts[deploy.name]
+        host = self._site.cluster.hosts[deploy.host_name]
         address = host.address.host, int(host.tags.get("port", BACKEND["port"]))
         for name, balancer in self._balancers.items():
             if name in outcome.absent_balancers or Risk.NO_BALANCER_KNOWN in deploy.announced_risks(name):
@@ -204,7 +212,7 @@ class RecoveryCheck:
         source, servers = self._site.cluster.hosts[balancer], self._site.servers
         reachable = (each for address, each in servers.of(pool) if servers.connect(source, address) is each)
         healthy = (each.owner for each in reachable if each.release is Release.GOOD)
-        return [name for name in healthy if self._is_known(name, source) and self._is_installed(name)]
+        return [name for name in healthy if self._is_known(name, source) and self._has_known_release(name)]
 
     def _is_known(self, name: str, balancer: Host) -> bool:
         """Return whether gossip-lb is running, and has the current state of the host `name`."""
@@ -215,9 +223,10 @@ class RecoveryCheck:
             return False
         return member.status is MemberStatus.ALIVE and member.tags == node.tags
 
-    def _is_installed(self, name: str) -> bool:
-        """Return whether no deploy is running on the host, and all commands there have finished."""
-        outcomes = [deploy.outcome for deploy in self._deploys if deploy.name == name]
+    def _has_known_release(self, name: str) -> bool:
+        """Return whether no deploy is running on the host, and all commands there have succeeded."""
+        outcomes = [deploy.outcome for deploy in self._deploys if deploy.host_name == name]
         if None in outcomes:
             return False
+        # UNHEALTHY means that the command has succeeded, and only a later check has failed.
         return all(each.result in (Result.OK, Result.UNHEALTHY) for each in outcomes if each and each.changed)

@@ -78,7 +78,7 @@ class Deploys:
     def observe(self, host: Host, effects: Sequence[Effect]) -> None:
         """Pass the effects of an agent to the deploys on its host."""
         for process in (*self.started_so_far, *self._others):
-            if process.name == host.name and process.is_running:
+            if process.host_name == host.name and process.is_running:
                 process.observe(effects)
 
     def note_tick(self) -> None:
@@ -148,7 +148,7 @@ class Deploys:
         cluster.schedule.at(cluster.now + duration, partial(cluster.network.lift, fault))
 
     def _running_on(self, name: str) -> list[SimulatedDeploy]:
-        return [deploy for deploy in self.started_so_far if deploy.name == name and deploy.is_running]
+        return [deploy for deploy in self.started_so_far if deploy.host_name == name and deploy.is_running]
 
     def _start_job(self, jobs: deque[tuple[str, int]], arguments: Sequence[str]) -> None:
         """Use one slot of a runner that ignores failures. Each job is a host and its remaining retries."""

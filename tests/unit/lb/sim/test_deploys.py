@@ -53,7 +53,7 @@ def outcomes(scenario):
 
 def reached(deploys, release):
     """Return the hosts on which the command of a release has run."""
-    return {each.name for each in deploys if each.options.id.endswith(release) and each.outcome.changed}
+    return {each.host_name for each in deploys if each.options.id.endswith(release) and each.outcome.changed}
 
 
 def results(scenario):
