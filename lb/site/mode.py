@@ -74,7 +74,7 @@ class GeneratedConfig:
 
     def protect_passwords(self, file: ConfigFile) -> None:
         """Hide the passwords in `file` from all users but HAProxy's."""
-        file.use_haproxy_user(self._haproxy_user)
+        file.passwords.use_haproxy_user(self._haproxy_user)
 
     def _haproxy_user(self) -> int | None:
         settings = self._settings
@@ -134,7 +134,7 @@ class InPlaceConfig:
 
     def protect_passwords(self, file: ConfigFile) -> None:
         """Leave the permissions of `file` to the operator."""
-        file.use_haproxy_user(None)
+        file.passwords.use_haproxy_user(None)
 
     def prepare_start(self, target: SyncTarget, files: FileSet, render: Callable[[], bytes]) -> None:
         """Validate the file with the managed blocks that `render` adds. `files` are HAProxy's other files.

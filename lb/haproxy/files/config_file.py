@@ -6,25 +6,23 @@ A rename can never work if the target is a mount point or the directory is read-
 reports that at startup rather than at the first change. This module knows nothing about members, templates or
 the running HAProxy.
 
-Every file that is written gets the owner and the permissions of the target. The exception is a password in a
-generated target or in any copy: other users lose their access to that file.
+Every file that is written gets the owner and the permissions of the target. `lb.haproxy.files.passwords` may
+then narrow those permissions.
 """
 
 import hashlib
 import logging
 import os
 import re
-import stat
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from time import gmtime, strftime
 
 from gossip.errors import ConfigError, is_transient, os_reason
 from gossip.system.atomic_file import path_exists
-from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
-from lb.haproxy.files.permissions import copy_permissions, hide_from_others
+from lb.haproxy.files.passwords import Passwords
+from lb.haproxy.files.permissions import copy_permissions
 from lb.haproxy.files.swap import MAX_CONFIG_BYTES, MayReplace, swap
 from lb.haproxy.process.validate import Validator
 from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
@@ -38,8 +36,6 @@ MAX_COPIES = 100
 
 A file that needs a backup is then no longer overwritten.
 """
-_SECRET = re.compile(rb"(password|stats\s+auth|dynamic-cookie-key(?! %s\n))[ \t]" % COOKIE_KEY.encode())
-"""Matches a line with a secret. The built-in template's cookie key is public."""
 _BACKUP_SUFFIX = r"\.[a-z]+-\d{8}T\d{6}Z(-\d+)?"
 
 
@@ -59,16 +55,16 @@ class ConfigFile:
 
     Attributes:
         files: the directory, for the files next to the target.
+        passwords: keeps other users from reading the passwords in those files.
     """
 
     def __init__(self, target: Path, validator: Validator) -> None:
         # A rename onto a symbolic link would replace the link: use the file that it points to.
         self.target = Path(os.path.realpath(target))
         self.files = Directory(self.target.parent, self._set_permissions)
-        self._haproxy_user: Callable[[], int | None] | None = None
+        self.passwords = Passwords(self.files, lambda: self.target)
         self._validator = validator
         self._lost: tuple[str, ...] = ()  # attributes that could not be copied to the last candidate
-        self._is_exposed = False  # whether the log has said that other users can read a password
 
     @property
     def directory(self) -> Path:
@@ -157,6 +153,7 @@ class ConfigFile:
             RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
+        # Unlike a swap, this must leave no copy of wait_for_server's script. So it loads the original.
         content = _within_limit(with_installed_script(content))
         with self.files.candidate(self.target.name, content) as candidate:
             self._validate(candidate, shown_as)
@@ -174,7 +171,7 @@ class ConfigFile:
             return False
         validate = self._validate if should_validate else None
         swap(self.files, self.target, _within_limit(content), validate, may_replace)
-        if self._lost:
+        if self._lost:  # users may match this message, so its wording stays
             extra = {"file": self.target, "lost": ",".join(self._lost)}
             log.warning("this user may not keep all that the file had", extra=extra)
         return True
@@ -236,50 +233,13 @@ class ConfigFile:
                 return path
         raise SwapError(f"cannot keep a copy of {self.target}: all backup names are in use")
 
-    def use_haproxy_user(self, haproxy_user: Callable[[], int | None] | None) -> None:
-        """Hide a password in the target from now on. With None, the target keeps its permissions.
-
-        `haproxy_user` returns the ID of the user as which HAProxy reads the target, or None if it is unknown.
-        """
-        self._haproxy_user = haproxy_user
-
-    def hide_password(self) -> None:
-        """Take other users' access away from a generated target that has a password, or else log a warning.
-
-        A swap does so too, but only if HAProxy's user is known at that moment.
-        """
-        if self._haproxy_user is None:
-            return
-        was_exposed, self._is_exposed = self._is_exposed, not self._hide_existing(self.target.name)
-        if self._is_exposed and not was_exposed:
-            extra = {"file": self.target, "do": "give the file a group that only HAProxy is in, and mode 640"}
-            log.warning("other users can read a password in haproxy.cfg", extra=extra)
-
     def _hide_old_copies(self) -> None:
         """Hide the passwords in the copies that earlier releases wrote with the target's mode."""
         is_backup = re.compile(re.escape(self.target.name) + _BACKUP_SUFFIX).fullmatch
         with suppress(SwapError):
             for name in self.files.names():
                 if name == GOOD_NAME or is_backup(name):
-                    self._hide_existing(name)
-
-    def _hide_existing(self, name: str) -> bool:
-        """Apply `_hide` to a file. A file that cannot be read counts as hidden."""
-        with suppress(OSError, SwapError):
-            content = self.read_sibling(name) or b""
-            with os.fdopen(self.files.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
-                return self._hide(file.fileno(), name, content)
-        return True
-
-    def _hide(self, fd: int, name: str, content: bytes) -> bool:
-        """Hide a password from other users, unless HAProxy may be one. Return whether it is hidden."""
-        found = os.fstat(fd)
-        if not found.st_mode & stat.S_IROTH or not _SECRET.search(content):
-            return True
-        if name != self.target.name:
-            return hide_from_others(fd, reader=found.st_uid)
-        reader = None if self._haproxy_user is None else self._haproxy_user()
-        return reader is not None and hide_from_others(fd, reader=reader)
+                    self.passwords.hide_in_file(name)
 
     def _set_permissions(self, fd: int, name: str, content: bytes) -> None:
         """Give the candidate for the file `name` the owner and the permissions of the target."""
@@ -292,7 +252,7 @@ class ConfigFile:
             self._lost = copy_permissions(old, fd)
         finally:
             os.close(old)
-        self._hide(fd, name, content)
+        self.passwords.hide(fd, name, content)
 
     def _validate(self, candidate: Path, shown_as: Path | None = None) -> None:
         try:

@@ -65,7 +65,7 @@ def _replace(files: Directory, target: Path, candidate: Path, may_replace: MayRe
         if path_exists(candidate):  # on Docker Desktop's bind mounts, an exchange only renames
             _require_unedited(files, target, may_replace, found_at=candidate)
     except SwapError:
-        files.rename(candidate.name, target.name)
+        files.rename(candidate.name, target.name)  # puts the edited file back
         raise
     files.sync()
 

@@ -8,7 +8,12 @@ matching digest is not proof, because a file that an operator has edited keeps i
 - The worker started after haproxy.cfg last changed, and haproxy.cfg has that content.
 
 The trusted worker is stored in ``.lb.worker``, and the last configuration that worked in ``.lb.good``. So a
-restart of gossip-lb needs no reload.
+restart of gossip-lb needs no reload. ``.lb.worker`` has these fields, in which a *hash* covers a whole file,
+and so changes with an operator's edit:
+
+- `content`: the hash of the configuration that the worker runs.
+- `coming`: the hash of the configuration that a runtime update or a certificate renewal is applying.
+- `retired`: the removed servers that have not been deleted from the worker yet.
 """
 
 import logging
@@ -28,7 +33,7 @@ from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError
 
-log = logging.getLogger("lb.deploy.deployer")  # the released name
+log = logging.getLogger("lb.deploy.deployer")  # users may filter their logs by this name
 
 MAX_RECENT = 4
 """Recent versions of haproxy.cfg that are remembered. Another process may have reloaded HAProxy with any."""
@@ -161,14 +166,15 @@ class RunningConfig:
         await self._store.update(worker=worker, content=content_digest(content), coming="", retired=())
 
     async def begin_update(self, content: bytes) -> None:
-        """Trust the worker with `content` too, so that a crash during the update needs no reload.
+        """Before servers change, trust the worker with `content` too, so that a crash needs no reload.
 
-        The record is stored by `AdminStates.changing_servers`, which saves one write before the commands.
+        This changes the record only in memory. `AdminStates.changing_servers` writes the record anyway,
+        before the update's first command.
         """
         await self._store.stage(coming=content_digest(content))
 
     async def begin_renewal(self, old: bytes, new: bytes) -> None:
-        """Store that the worker is trusted with both configurations, so that a crash needs no reload."""
+        """Before certificates change, trust the worker with both configurations, and write the record."""
         await self._store.update(content=content_digest(old), coming=content_digest(new))
 
     async def finish_update(self, config: ParsedConfig) -> None:
@@ -197,7 +203,8 @@ class RunningConfig:
     async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
         self.current = config
-        await trio.to_thread.run_sync(self._file.hide_password)  # HAProxy runs, so its user is known
+        # HAProxy is running, so its user is known now.
+        await trio.to_thread.run_sync(self._file.passwords.hide_in_target)
         try:
             await trio.to_thread.run_sync(self._file.save_good, config.content)
         except SwapError as error:

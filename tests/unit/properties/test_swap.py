@@ -300,8 +300,8 @@ def test_new_files_have_the_owner_and_permissions_of_the_old_file(
         file.swap(content, should_validate=False)
         assert access(file.target) == before
         backup = file.back_up(content, "edited")
-        file.use_haproxy_user(lambda: file.target.stat().st_uid)
-        file.hide_password()
+        file.passwords.use_haproxy_user(lambda: file.target.stat().st_uid)
+        file.passwords.hide_in_target()
         assert access(backup) == access(file.target)
         assert backup.stat().st_mode == before[2] & ~(stat.S_IRWXO if has_secret else 0)
 

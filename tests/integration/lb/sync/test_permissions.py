@@ -150,7 +150,7 @@ def readable_by_all(directory: Path) -> set[str]:
 def generated(target: Path, haproxy_user: Callable[[], int | None] = os.geteuid) -> ConfigFile:
     target.chmod(0o644)
     file = ConfigFile(target, ACCEPT)
-    file.use_haproxy_user(haproxy_user)
+    file.passwords.use_haproxy_user(haproxy_user)
     return file
 
 
@@ -166,7 +166,7 @@ def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target:
     target.chmod(0o644)
     file = ConfigFile(target, ACCEPT)
     file.swap(SECRET)
-    file.hide_password()
+    file.passwords.hide_in_target()
     file.save_good(SECRET)
     file.back_up(SECRET, "edited")
     assert readable_by_all(target.parent) == {target.name}
@@ -178,7 +178,7 @@ def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None
         target.with_name(name).chmod(0o644)
     file = generated(target)
     file.open()
-    file.hide_password()
+    file.passwords.hide_in_target()
     file.close()
     assert readable_by_all(target.parent) == {"haproxy.cfg.mine"}
 
@@ -186,8 +186,8 @@ def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None
 def test_file_stays_readable_with_one_warning_while_haproxys_user_is_unknown(target: Path, caplog) -> None:
     file = generated(target, lambda: None)
     file.swap(SECRET)
-    file.hide_password()
-    file.hide_password()
+    file.passwords.hide_in_target()
+    file.passwords.hide_in_target()
     assert readable_by_all(target.parent) == {target.name}
     assert caplog.messages == ["other users can read a password in haproxy.cfg"]
 
@@ -208,6 +208,6 @@ def test_haproxy_that_runs_as_another_user_still_reads_a_file_with_a_password(pu
 def test_only_the_operators_own_cookie_key_is_a_secret(target: Path, key: bytes, mode: int) -> None:
     target.chmod(0o644)
     file = ConfigFile(target, Validator(("true", "{file}")))
-    file.use_haproxy_user(os.geteuid)
+    file.passwords.use_haproxy_user(os.geteuid)
     file.swap(b"backend web\n    dynamic-cookie-key %s\n" % key)
     assert target.stat().st_mode & 0o777 == mode
