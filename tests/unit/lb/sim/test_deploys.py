@@ -122,7 +122,7 @@ def test_a_rollback_replaces_the_waiting_deploys_and_starts_with_the_failed_host
         *[Result.CANCELLED] * 2,
         *[Result.OK] * 3,
     ]
-    assert min(deploys[3:], key=lambda each: each.command_started_at).name == "n1"
+    assert min(deploys[3:], key=lambda each: each.command_started_at).host_name == "n1"
 
 
 def test_cancel_and_a_closed_connection_end_the_waiting_deploys_but_not_the_command_that_has_started():
