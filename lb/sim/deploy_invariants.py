@@ -79,6 +79,7 @@ class DeployCheck:
         if member.status not in (MemberStatus.FAILED, MemberStatus.LEFT):
             return False
         balancer_time = self._site.cluster.now + host.offset
+        # This test runs once per tick, but the load balancer may give up at any time before the next tick.
         return balancer_time + TICK >= member.changed_at + ABSENT_TIME
 
     def note_request(self, balancer: str, server: Server) -> None:
@@ -135,15 +136,20 @@ class DeployCheck:
                 self._fail(self._limit_rule(MAX_UNAVAILABLE), detail)
 
     def _limit_rule(self, usual: str) -> str:
-        """Return the invariant that a rollout breaks by exceeding its limit."""
+        """Return the name under which to report a rollout that has reached too many hosts.
+
+        The limit is always the same. After an outage of all hosts, the report names that likely cause.
+        """
         return NOT_WIDENED if self._site.servers.shared_faults.has_had_outage else usual
 
     def _counts_toward_limit(self, deploy: SimulatedDeploy, balancer: str) -> bool:
         if deploy.announced_risks(balancer) & _NO_CONTACT or (balancer, deploy) in self._lost:
             return False  # a load balancer cannot limit a deploy with which it has no contact
         # The repair of a broken host needs no turn, because that host gets no requests anyway.
-        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name, -1.0)
-        return down_at < deploy.started_at and not deploy.has_seen_own_failure
+        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name)
+        was_down = down_at is not None and down_at >= deploy.started_at
+        is_repair = was_down or deploy.has_seen_own_failure
+        return not is_repair
 
     def expect_reached(self, release: str, *, at_most: int) -> None:
         """Check on how many hosts the command of the release with this name has run."""
@@ -226,7 +232,8 @@ class RecoveryCheck:
     def _has_known_release(self, name: str) -> bool:
         """Return whether no deploy is running on the host, and all commands there have succeeded."""
         outcomes = [deploy.outcome for deploy in self._deploys if deploy.host_name == name]
-        if None in outcomes:
+        if None in outcomes:  # a deploy is still running, or was killed
             return False
+        after_command = [each for each in outcomes if each and each.changed]
         # UNHEALTHY means that the command has succeeded, and only a later check has failed.
-        return all(each.result in (Result.OK, Result.UNHEALTHY) for each in outcomes if each and each.changed)
+        return all(each.result in (Result.OK, Result.UNHEALTHY) for each in after_command)

@@ -216,7 +216,7 @@ def test_the_worker_and_its_drained_servers_are_remembered(site):
     if (site.directory / ".lb.manual").exists():
         stored.pop("manual", None)  # that file has the states which an operator set
     assert stored.items() <= json.loads(msgspec.json.encode(record)).items()
-    assert record.is_about(record.worker, site.read())
+    assert record.trusts(record.worker, site.read())
 
 
 @of(

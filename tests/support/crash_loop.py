@@ -20,7 +20,7 @@ from gossip.agent.service import Agent
 from lb.demo.load import Load, LoadTarget
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import configured_servers, is_unedited_generated
-from lb.haproxy.files.config_file import content_digest
+from lb.haproxy.files.config_file import content_hash
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.worker_record import RECORD_NAME
 from tests.support.forked import Forked
@@ -117,7 +117,7 @@ class CrashingBalancer:
             # Wait until the load balancer has recorded its worker. Otherwise the next run would begin with a
             # reload.
             record = self.site.directory / RECORD_NAME
-            return record.exists() and content_digest(content).encode() in record.read_bytes()
+            return record.exists() and content_hash(content).encode() in record.read_bytes()
 
         await eventually_async(agrees, 60)
 

@@ -303,6 +303,6 @@ def _within_limit(content: bytes) -> bytes:
     return content
 
 
-def content_digest(content: bytes) -> str:
+def content_hash(content: bytes) -> str:
     """Return the sha256 of the whole content, in hex."""
     return hashlib.sha256(content).hexdigest()

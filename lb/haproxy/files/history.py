@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from gossip.errors import os_reason
 from gossip.system.atomic_file import replace_file
-from lb.haproxy.files.config_file import content_digest
+from lb.haproxy.files.config_file import content_hash
 
 log = logging.getLogger("lb")
 
@@ -67,7 +67,7 @@ class History:
         if self._last is None:
             entries = self.entries()
             self._last = entries[-1] if entries else None
-        digest = content_digest(content)
+        digest = content_hash(content)
         if self._last is not None and self._last.digest == digest and not again:
             return
         number = self._last.id + 1 if self._last else 1
@@ -108,7 +108,7 @@ class History:
             content = (self._folder / entry.digest).read_bytes()
         except OSError:
             return None
-        return content if content_digest(content) == entry.digest else None
+        return content if content_hash(content) == entry.digest else None
 
     def _append(self, entry: HistoryEntry) -> None:
         # The leading line break ends a line that a crash left incomplete.

@@ -49,7 +49,7 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     is_backend = f"{{ so_name -m str -- {name} }}"
     yield "# Each backend has a local socket with its name. The script holds a request until a server is UP"
     yield "# or the milliseconds have passed. Waiting requests must not fill a frontend, so lb_frontends"
-    yield "# lists /NAME=MAXCONN for each frontend that has its own limit."
+    yield "# lists /NAME=MAXCONN for each frontend that has its own limit, or is only a slash."
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"

@@ -42,6 +42,7 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
+    yield "# Without a maxqueue, connslots would report no number."
     yield from abort_option(proxy)
     yield _backup_server(proxy, listener.socket)
     yield "# A request will wait if only the backup server is usable."
@@ -114,8 +115,8 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
         return
     yield "# A cookie can still reach a draining server. This ACL says that the request cannot: either the"
-    yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or no page"
-    yield "# cookie replaces the default +."
+    yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or the"
+    yield "# request has no page cookie (+ stands for none)."
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
@@ -142,7 +143,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     first pass stops tracking the ID.
     """
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
-    yield "# After the comma comes the server of a sticky cookie, if the backend has such a cookie."
+    yield "# Only with HAProxy's cookie line, as with sticky_cookie, does a server's name follow the comma."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

@@ -40,7 +40,7 @@ from lb.haproxy.api.client import Sockets
 from lb.haproxy.api.command_socket import HAProxyError, TimedOutError, UnreachableError
 from lb.haproxy.api.master import ReloadTimeoutError
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.files.config_file import RejectedError, ValidationTimeoutError, content_digest
+from lb.haproxy.files.config_file import RejectedError, ValidationTimeoutError, content_hash
 from lb.haproxy.files.swap import ChangedError
 from lb.haproxy.process.port_check import find_unbindable
 from lb.haproxy.sync.change_detector import Recovery
@@ -568,7 +568,7 @@ def _log_applied(this_round: _Round, history_id: int, counts: tuple[int, int, in
         "added": added,
         "removed": removed,
         "changed": changed,
-        "digest": desired.config.digest or content_digest(desired.content),
+        "digest": desired.config.digest or content_hash(desired.content),
         "settle": Seconds(desired.settled_in),
         "reload": Seconds(this_round.reload_seconds or 0.0),
         "took": Seconds(trio.current_time() - this_round.started_at),

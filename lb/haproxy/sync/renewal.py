@@ -3,10 +3,10 @@
 haproxy.cfg is swapped first, so that a restart of HAProxy serves the new certificates. gossip-lb may crash
 after any later step, so the steps have this order:
 
-1. Record the digests of the new configuration and certificate files as *coming*. A restarted gossip-lb
-   recognizes an interrupted renewal by that record.
+1. Mark the new state as *coming* in two records: the worker's configuration in `RunningConfig`, and its
+   certificate files in `CertificateFiles`. A restarted gossip-lb recognizes an interrupted renewal by them.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
-3. Make the worker report the new digest, and record that the renewal is complete.
+3. Make the worker report the new configuration's digest, and mark both records as complete.
 """
 
 import logging
@@ -30,7 +30,10 @@ from lb.policy.view import WorkerIdentity
 log = logging.getLogger("lb")
 
 FindRenewal = Callable[[bytes, bytes, bool], list[Replacement] | None]
-"""The type of `lb.certificates.service.CertificateService.find_renewal`."""
+"""Takes the running configuration, the desired one, and whether the worker's certificates are known.
+
+Returns the certificates to replace, or None if only a reload can apply the change.
+"""
 
 
 class Renewal(Struct, frozen=True):
@@ -63,29 +66,35 @@ class Renewer:
         running = shown.config
         if table.worker == self._failed or not may_be_renewal(running, desired):
             return None
-        # Read before the comparison, so that a later change of the operator's own files causes a reload.
-        digest = await self._files.digest(desired.content)
+        # Read before `_find` compares, so that a later change of the operator's files causes a reload.
+        files_digest = await self._files.digest(desired.content)
         loaded = await self._files.loaded_with(table.worker, running.content)
-        if digest is None or loaded is None:
+        if files_digest is None or loaded is None:
             return None
         are_certificates_known = not loaded.coming  # an interrupted renewal may have replaced any of them
         found = await trio.to_thread.run_sync(
             self._find, running.content, desired.content, are_certificates_known
         )
-        return None if found is None else Renewal(running, desired, found, loaded, digest)
+        return None if found is None else Renewal(running, desired, found, loaded, files_digest)
 
     async def perform(self, renewal: Renewal) -> bool:
         """Carry out `renewal`, and return whether that worked. If not, the worker needs a reload."""
-        worker = renewal.loaded.worker
-        await self._running.begin_renewal(renewal.running.content, renewal.desired.content)
-        await self._files.record(worker, renewal.loaded.digest, coming=renewal.files_digest)
+        await self._record_start(renewal)
         try:
             await replace_certificates(self._haproxy.sockets.admin, renewal.replacements)
-            with suppress(TimedOutError):  # a busy worker stores the digest later
-                await self._running.finish_update(renewal.desired)
+            await self._record_end(renewal)
         except HAProxyError as error:
-            self._failed = worker
+            self._failed = renewal.loaded.worker
             log.warning("cannot replace certificates by commands: reloading", extra={"reason": str(error)})
             return False
-        await self._files.record(worker, renewal.files_digest)
         return True
+
+    async def _record_start(self, renewal: Renewal) -> None:
+        await self._running.begin_renewal(renewal.running.content, renewal.desired.content)
+        await self._files.record(renewal.loaded.worker, renewal.loaded.digest, coming=renewal.files_digest)
+
+    async def _record_end(self, renewal: Renewal) -> None:
+        # A busy worker runs the command late. The configuration then stays *coming*, which is trusted too.
+        with suppress(TimedOutError):
+            await self._running.finish_update(renewal.desired)
+        await self._files.record(renewal.loaded.worker, renewal.files_digest)

@@ -27,7 +27,7 @@ from msgspec import Struct
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
-from lb.haproxy.files.config_file import ConfigFile, content_digest
+from lb.haproxy.files.config_file import ConfigFile, content_hash
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
 from lb.policy.view import ServerName, WorkerIdentity
@@ -69,6 +69,7 @@ class RunningConfig:
 
     Attributes:
         current: the last configuration that a worker was seen to run, or None if none is known yet.
+            `save_as_good` sets it, and `restore_current` takes it over from the previous run.
     """
 
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
@@ -145,7 +146,7 @@ class RunningConfig:
         """Record that `worker` runs `content` if its start time proves that. Return whether it is trusted."""
         if worker is None or worker == self._broken:
             return False
-        if (await self._store.read()).is_about(worker, content):
+        if (await self._store.read()).trusts(worker, content):
             return True
         if await self._started_from_file(content, worker):
             await self.record_start(worker, content)
@@ -163,7 +164,7 @@ class RunningConfig:
 
     async def record_start(self, worker: WorkerIdentity, content: bytes) -> None:
         """Trust a worker that has loaded `content` from haproxy.cfg."""
-        await self._store.update(worker=worker, content=content_digest(content), coming="", retired=())
+        await self._store.update(worker=worker, content=content_hash(content), coming="", retired=())
 
     async def begin_update(self, content: bytes) -> None:
         """Before servers change, trust the worker with `content` too, so that a crash needs no reload.
@@ -171,11 +172,11 @@ class RunningConfig:
         This changes the record only in memory. `AdminStates.changing_servers` writes the record anyway,
         before the update's first command.
         """
-        await self._store.stage(coming=content_digest(content))
+        await self._store.stage(coming=content_hash(content))
 
     async def begin_renewal(self, old: bytes, new: bytes) -> None:
         """Before certificates change, trust the worker with both configurations, and write the record."""
-        await self._store.update(content=content_digest(old), coming=content_digest(new))
+        await self._store.update(content=content_hash(old), coming=content_hash(new))
 
     async def finish_update(self, config: ParsedConfig) -> None:
         """Make the worker report the digest of `config`, and trust it with that configuration alone.
@@ -184,7 +185,7 @@ class RunningConfig:
             HAProxyError: the worker does not respond, or rejects the command.
         """
         await self._haproxy.runtime.set_digest(config.digest_variable, config.digest or "")
-        await self._store.update(content=content_digest(config.content), coming="")
+        await self._store.update(content=content_hash(config.content), coming="")
 
     def distrust(self, worker: WorkerIdentity) -> None:
         """Record that the servers of `worker` are in an unknown state until HAProxy is reloaded."""
@@ -203,7 +204,7 @@ class RunningConfig:
     async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
         self.current = config
-        # HAProxy is running, so its user is known now.
+        # HAProxy must keep its access to the file, and its user is known only while HAProxy runs.
         await trio.to_thread.run_sync(self._file.passwords.hide_in_target)
         try:
             await trio.to_thread.run_sync(self._file.save_good, config.content)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from gossip.system.kernel_files import read_file, start_ticks
 from lb.haproxy.api.show_servers import AdminState
-from lb.haproxy.files.config_file import ConfigFile, content_digest
+from lb.haproxy.files.config_file import ConfigFile, content_hash
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.state_files.directory import SwapError
 from lb.state_files.state_file import StateFile
@@ -47,10 +47,10 @@ class WorkerRecord(Struct, frozen=True):
     in_transition: tuple[ServerName, ...] = ()  # being added or deleted, so their MAINT state is gossip-lb's
     disabled: tuple[ServerName, ...] = ()  # put into maintenance by gossip-lb, for a hold
 
-    def is_about(self, worker: WorkerIdentity | None, content: bytes) -> bool:
+    def trusts(self, worker: WorkerIdentity | None, content: bytes) -> bool:
         """Return whether the record says that `worker` runs `content`."""
         is_same = worker is not None and worker == self.worker
-        return is_same and content_digest(content) in (self.content, self.coming)
+        return is_same and content_hash(content) in (self.content, self.coming)
 
 
 def read_record(file: ConfigFile) -> WorkerRecord:
