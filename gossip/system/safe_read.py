@@ -8,7 +8,9 @@ import codecs
 import os
 import re
 import stat
+from collections.abc import Callable
 from contextlib import suppress
+from io import BufferedReader
 from pathlib import Path
 
 from gossip.errors import ConfigError, os_reason
@@ -34,6 +36,12 @@ _BOMS = re.compile("^\ufeff+", re.MULTILINE)
 """Matches byte-order marks at the start of any line, because concatenated files have several."""
 
 
+def open_without_blocking(path: Path | str, opener: Callable[[str, int], int] = os.open) -> BufferedReader:
+    """Open `path` for reading, even if it is a named pipe that has no writer."""
+    # `os.fdopen` would leak the descriptor of a directory.
+    return open(path, "rb", opener=lambda name, flags: opener(name, flags | os.O_NONBLOCK))
+
+
 def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes:
     """Return the content of the regular file at `path`. `purpose` describes the file in error messages.
 
@@ -42,9 +50,8 @@ def read_bounded(path: Path, purpose: str, limit: int = MAX_FILE_BYTES) -> bytes
             a pipe could block, and reading a device might never end.
     """
     try:
-        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        with os.fdopen(fd, "rb") as file:
-            if not stat.S_ISREG(os.fstat(fd).st_mode):
+        with open_without_blocking(path) as file:
+            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
                 raise ConfigError(f"cannot read {purpose} {path}: not a regular file")
             content = file.read(limit + 1)
     except OSError as error:

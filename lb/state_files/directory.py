@@ -17,6 +17,7 @@ from secrets import token_hex
 
 from gossip.errors import ConfigError, GossipError, StartError, path_error
 from gossip.system.atomic_file import fill_file
+from gossip.system.safe_read import open_without_blocking
 from lb.state_files.lock import DirectoryLock
 
 FDINFO = Path("/proc/self/fdinfo")
@@ -102,8 +103,7 @@ class Directory:
         """
         path = self.path / name
         try:
-            # Opening a named pipe would block without O_NONBLOCK.
-            with os.fdopen(self.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as source:
+            with open_without_blocking(name, self.open) as source:
                 if not stat.S_ISREG(os.fstat(source.fileno()).st_mode):
                     raise SwapError(f"cannot read {path}: it is not a regular file")
                 content = source.read(limit + 1)

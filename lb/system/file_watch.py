@@ -26,6 +26,8 @@ from typing import Generic, Self, TypeVar
 
 import trio
 
+from gossip.system.safe_read import open_without_blocking
+
 SAFETY_INTERVAL = 30.0
 """Maximum seconds of one wait. The kernel reports neither a new mount nor a write through a memory map."""
 UNRELATED_EVENT_PAUSE = 0.5
@@ -76,7 +78,7 @@ def is_being_written(path: Path) -> bool:
     The kernel refuses a read lease on such a file. Asking needs the file's owner or CAP_LEASE.
     """
     try:
-        with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:  # noqa: PTH123 - a descriptor
+        with open_without_blocking(path) as file:
             # A writer that arrives during the lease causes a signal. The default, SIGIO, would be fatal.
             fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)

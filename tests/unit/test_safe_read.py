@@ -1,6 +1,7 @@
 """Reading text and TOML files within limits."""
 
 import os
+from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -15,6 +16,8 @@ from gossip.system.safe_read import (
     read_bounded,
     read_text,
 )
+from lb.state_files.directory import Directory, SwapError
+from lb.system.file_watch import is_being_written
 
 
 def error_of(read, *args):
@@ -134,3 +137,13 @@ def test_any_bytes_decode_or_raise_value_error(data):
         decode_text(data)
     except ValueError as error:
         assert "save it as UTF-8" in str(error)  # noqa: PT017 - either outcome is right
+
+
+def test_reading_a_directory_leaks_no_file_descriptor(tmp_path):
+    directory = tmp_path.resolve() / "certificates"
+    directory.mkdir()
+    error_of(read_bounded, directory, "certificate")
+    assert not is_being_written(directory)
+    with pytest.raises(SwapError):
+        Directory(tmp_path, print).read(directory.name, 1)
+    assert directory not in [each.resolve() for each in Path("/proc/self/fd").iterdir()]

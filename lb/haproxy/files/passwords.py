@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from gossip.system.safe_read import open_without_blocking
 from lb.haproxy.config.parser import COOKIE_KEY
 from lb.haproxy.files.permissions import hide_from_others
 from lb.haproxy.files.swap import MAX_CONFIG_BYTES
@@ -57,7 +58,7 @@ class Passwords:
         """Apply `hide` to the existing file `name`. A file that cannot be read counts as hidden."""
         with suppress(OSError, SwapError):
             content = self._files.read(name, MAX_CONFIG_BYTES) or b""
-            with os.fdopen(self._files.open(name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+            with open_without_blocking(name, self._files.open) as file:
                 return self.hide(file.fileno(), name, content)
         return True
 
