@@ -157,6 +157,8 @@ class Reloader:
         except GossipError:
             return f"{settings} cannot be loaded, so the next start would fail; run '{check_command}'"
         changed = [*self._live_changes(loaded.config), *loaded.changed, *needs_restart]
+        if self._agent.config.tags_file:  # the agent itself writes each change of its tags to that file
+            changed = [key for key in changed if key != "tags"]
         if not changed:
             return ""
         remedy = f"restart {program}" if needs_restart else f"run '{program} reload'"

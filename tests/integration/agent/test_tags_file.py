@@ -4,10 +4,12 @@ import json
 import stat
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.agent.config.sources import load_config
 from gossip.agent.state import holds_file
 from gossip.agent.state.tags_file import read_tags_file, write_tags_file
+from gossip.agent.tasks.reload import Reloader
 from gossip.drain.holds import Hold, Kind, Phase, Target, with_holds
 from gossip.errors import ConfigError
 from tests.integration.agent.harness import ipc, running
@@ -131,3 +133,12 @@ async def test_a_real_serf_and_ours_read_each_others_files(tmp_path):
         assert json.loads(out)["members"][0]["tags"] == {"x": "1", "y": "ä<b>"}
         assert (await serf(rpc, "tags", "-set", "z=&2", "-delete", "x"))[0] == 0
     assert load(tags_file=str(path)).tags == {"y": "ä<b>", "z": "&2"}
+
+
+async def test_tags_that_the_agent_has_saved_are_not_a_forgotten_reload(tmp_path):
+    path = tmp_path / "tags.json"
+    async with running("a", "127.1.77.1", tags_file=str(path)) as a, ipc(a) as client:
+        reloader = Reloader(a, lambda: replace(a.config, tags=read_tags_file(path)))
+        assert await client.ask("tags", 2, {"Tags": {"a": "1"}, "DeleteTags": []}) == ""
+        assert read_tags_file(path) == {"a": "1"}
+        assert await reloader.unapplied_edit() == ""
