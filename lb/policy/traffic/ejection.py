@@ -123,8 +123,12 @@ class EjectionRound:
         if len(self._serving) - 1 < max(len(self._ejected) + 1, self._decisions.min_servers):
             return True
         # In an overloaded backend, small canaries may be the only servers without a backlog.
+        return evidence.change is Change.FALLS_BEHIND and self._is_most_weight_behind
+
+    @cached_property
+    def _is_most_weight_behind(self) -> bool:
         others = (each for each in self._serving if each not in self._behind)
-        return evidence.change is Change.FALLS_BEHIND and _weight(self._behind) > _weight(others)
+        return _weight(self._behind) > _weight(others)
 
     def _peers_have_room(self, evidence: Evidence) -> bool:
         """Return whether the peers have had no queues for long enough to risk an ejection."""
