@@ -231,10 +231,10 @@ async def test_a_newcomer_serves_although_its_file_cannot_be_in_force(site: HAPr
         async with site.running(old), applying(site, config) as applier:
             await start(site, applier, old)
             delay_reloads(applier)
-            for names in ("ab", "abc", "bc"):
-                content = site.content({name: ports[name] for name in names})
-                applier.want(desired(content.replace(b"mode http", b"mode http\n    " + edit, 1), names))
-                await serve(site, *names)
+            for servers in ("ab", "abc", "bc"):
+                content = site.content({name: ports[name] for name in servers})
+                applier.want(desired(content.replace(b"mode http", b"mode http\n    " + edit, 1), servers))
+                await serve(site, *servers)
             assert await reloads(site) == 0
             # Whoever reloads meanwhile finds all servers; a file that HAProxy refuses is never there.
             assert (edit in site.config.read_bytes()) is (edit != b"no such word")
@@ -257,9 +257,9 @@ async def test_servers_change_although_the_worker_of_somebody_else_awaits_its_re
             before = await reload_by_hand(site)
             if is_refused:
                 accepts.unlink()
-            for names in ("ab", "b", "bc", "abc"):
-                applier.want(desired(site.content({name: ports[name] for name in names}), names))
-                await serve(site, *names)
+            for servers in ("ab", "b", "bc", "abc"):
+                applier.want(desired(site.content({name: ports[name] for name in servers}), servers))
+                await serve(site, *servers)
             assert await reloads(site) == before + 1
 
 
@@ -286,8 +286,8 @@ async def test_servers_change_in_a_worker_that_somebody_else_made_from_a_file_th
             delay_reloads(applier)
             await want_edited("a")
             await reload_by_hand(site)
-            for names in ("ab", "bc", "cd", "ad", "ab"):
-                await want_edited(names)
+            for servers in ("ab", "bc", "cd", "ad", "ab"):
+                await want_edited(servers)
 
 
 async def test_a_server_that_returns_to_its_open_connections_serves_in_the_worker_of_somebody_else(
