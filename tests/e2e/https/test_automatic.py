@@ -376,7 +376,7 @@ def test_twenty_restarts_order_nothing_and_no_email_contacts_nothing(new_host) -
 
 @pytest.mark.soak
 def test_authoritys_suggestion_advances_the_renewal(new_host) -> None:
-    balancer = new_balancer(new_host, lifetime=100)
+    balancer = new_balancer(new_host)
     balancer.authority.behave(renewal_window={"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"})
     balancer.start().wait_until_served(SHOP)
     (record,) = (balancer.host.directory / ".lb.acme").glob("*/hosts/*.json")
@@ -384,9 +384,11 @@ def test_authoritys_suggestion_advances_the_renewal(new_host) -> None:
         with attempt:
             certificate = json.loads(record.read_text())["content"]["certificate"]
             assert certificate["renew_at"] < certificate["not_before"]
-    first = balancer.serial(SHOP)
-    eventually(lambda: balancer.serial(SHOP) != first, 120, interval=1)
-    assert balancer.authority.issued == 2
+    # The suggestion also applies to each new certificate, but only two early renewals are allowed.
+    eventually(lambda: balancer.authority.issued >= 3, 120, interval=1)
+    newest = re.findall(r"Issued certificate serial (\w+)", balancer.authority.host.log("pebble"))[-1]
+    eventually(lambda: int(balancer.serial(SHOP).replace(":", ""), 16) == int(newest, 16))
+    assert balancer.authority.issued == 3
 
 
 @pytest.mark.soak
