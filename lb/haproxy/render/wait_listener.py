@@ -53,8 +53,6 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
-    yield "# Only one pass may retry. The script sets lb_untried unless the request came here after a failed"
-    yield "# attempt, in which case its first pass retries. A request such as a POST must not run twice."
     yield from _retry_rules(proxy, listener, is_backend)
     yield from wait_cookie.restore_in_request(proxy, is_backend)
 
@@ -68,9 +66,15 @@ def limits_rule(frontends: Iterable[Proxy]) -> str:
 
 def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[str]:
     """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
-    condition = f"{is_backend} {_WAS_RETRIED}" if can_second_pass_retry(proxy, listener) else is_backend
-    yield f"http-request disable-l7-retry if {condition}"
+    if can_second_pass_retry(proxy, listener):
+        yield "# Only one pass may retry. The script sets lb_untried unless the request came here after a"
+        yield "# failed attempt, in which case its first pass retries."
+        yield f"http-request disable-l7-retry if {is_backend} {_WAS_RETRIED}"
+    else:
+        yield "# Only the first pass retries, because the second pass would skip your own rules."
+        yield f"http-request disable-l7-retry if {is_backend}"
     if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # the second pass skips this rule, so repeat it here
+        yield "# A request such as a POST must not run twice."
         yield f"http-request disable-l7-retry if {is_backend} !{{ {_IDEMPOTENT} }}"
     retry_on = proxy.find("retry-on")
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
