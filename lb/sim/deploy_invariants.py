@@ -1,7 +1,7 @@
 """The invariants of ``gossip deploy``, checked against what really happens on a simulated site.
 
-A deploy may break a promise only if it has said so in a warning. Each warning excuses only the load balancers
-that it names.
+A deploy may break a promise only if a warning has announced that `Risk`. Each warning excuses only the load
+balancers that it names.
 
 A deploy publishes its state in a tag, its *hold*. The load balancers give it a *turn* to run its command.
 
@@ -32,7 +32,7 @@ NO_REQUEST = "no request reaches a service while its deploy's command runs, unle
 FRESH_CHECK = (
     "exit code 0 implies a health check after the command, at every load balancer that is not absent"
 )
-MAX_UNAVAILABLE = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
+WITHIN_LIMIT = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
 NOT_WIDENED = "a fault that all hosts share never widens a rollout"
 NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
 LATER_WINS = "on one host, no command starts after the command of a later deploy"
@@ -128,12 +128,12 @@ class DeployCheck:
         # A command that outlives its killed deploy does not count, because it must not block a rollback.
         running = [d for d in self._deploys if d.is_command_running and d.is_running and d.host_name in peers]
         if len({each.host_name for each in running}) < len(running):
-            self._fail(MAX_UNAVAILABLE, f"two commands run on one host: {', '.join(map(str, running))}")
+            self._fail(WITHIN_LIMIT, f"two commands run on one host: {', '.join(map(str, running))}")
         for balancer in self._balancers:
             counted = [each for each in running if self._counts_toward_limit(each, balancer)]
             if len(counted) > deploy_limit(PLAN.max_unavailable, len(peers)):
                 detail = f"{balancer} has allowed {', '.join(map(str, counted))}"
-                self._fail(self._limit_rule(MAX_UNAVAILABLE), detail)
+                self._fail(self._limit_rule(WITHIN_LIMIT), detail)
 
     def _limit_rule(self, usual: str) -> str:
         """Return the name under which to report a rollout that has reached too many hosts.
@@ -148,7 +148,7 @@ class DeployCheck:
         # The repair of a broken host needs no turn, because that host gets no requests anyway.
         down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name)
         was_down = down_at is not None and down_at >= deploy.started_at
-        is_repair = was_down or deploy.has_seen_own_failure
+        is_repair = was_down or deploy.has_seen_own_failure  # an earlier deploy has left its host drained
         return not is_repair
 
     def expect_reached(self, release: str, *, at_most: int) -> None:
@@ -216,11 +216,16 @@ class RecoveryCheck:
         if self._balancers[balancer].haproxy.is_serving(pool):
             return []
         source, servers = self._site.cluster.hosts[balancer], self._site.servers
+        # After a move, another process may respond at a server's address.
         reachable = (each for address, each in servers.of(pool) if servers.connect(source, address) is each)
         healthy = (each.owner for each in reachable if each.release is Release.GOOD)
-        return [name for name in healthy if self._is_known(name, source) and self._has_known_release(name)]
+        return [
+            name
+            for name in healthy
+            if self._has_current_view_of(name, source) and self._has_known_release(name)
+        ]
 
-    def _is_known(self, name: str, balancer: Host) -> bool:
+    def _has_current_view_of(self, name: str, balancer: Host) -> bool:
         """Return whether gossip-lb is running, and has the current state of the host `name`."""
         if balancer.node is None or balancer.stall is not PauseMode.NONE:
             return False
@@ -232,7 +237,7 @@ class RecoveryCheck:
     def _has_known_release(self, name: str) -> bool:
         """Return whether no deploy is running on the host, and all commands there have succeeded."""
         outcomes = [deploy.outcome for deploy in self._deploys if deploy.host_name == name]
-        if None in outcomes:  # a deploy is still running, or was killed
+        if None in outcomes:  # a deploy is running, or was killed and may have left anything behind
             return False
         after_command = [each for each in outcomes if each and each.changed]
         # UNHEALTHY means that the command has succeeded, and only a later check has failed.

@@ -64,7 +64,7 @@ class ConfigFile:
         self.files = Directory(self.target.parent, self._set_permissions)
         self.passwords = Passwords(self.files, lambda: self.target)
         self._validator = validator
-        self._lost: tuple[str, ...] = ()  # attributes that could not be copied to the last candidate
+        self._lost_attributes: tuple[str, ...] = ()  # what `_set_permissions` could not copy last time
 
     @property
     def directory(self) -> Path:
@@ -115,7 +115,7 @@ class ConfigFile:
         new_file = ConfigFile(target, self._validator)
         if new_file.directory != self.directory:
             new_file.open()
-            self.files.move_to(new_file.files)
+            self.files.move_to(new_file.files)  # takes over the new directory and its lock
         self.target = target
 
     def close(self) -> None:
@@ -163,7 +163,7 @@ class ConfigFile:
         """Replace the target with `content`. Return False if the target already has that content.
 
         Raises:
-            RejectedError: `content` is invalid. Nothing was changed.
+            RejectedError: `content` is invalid. The target is unchanged, but its script may be updated.
             SwapError: `lb.haproxy.files.swap.swap` has failed.
         """
         self.write_script_of(content)
@@ -171,8 +171,8 @@ class ConfigFile:
             return False
         validate = self._validate if should_validate else None
         swap(self.files, self.target, _within_limit(content), validate, may_replace)
-        if self._lost:  # users may match this message, so its wording stays
-            extra = {"file": self.target, "lost": ",".join(self._lost)}
+        if self._lost_attributes:  # users may match this message, so its wording stays
+            extra = {"file": self.target, "lost": ",".join(self._lost_attributes)}
             log.warning("this user may not keep all that the file had", extra=extra)
         return True
 
@@ -249,7 +249,7 @@ class ConfigFile:
             os.fchmod(fd, NEW_FILE_MODE)
             return
         try:
-            self._lost = copy_permissions(old, fd)
+            self._lost_attributes = copy_permissions(old, fd)
         finally:
             os.close(old)
         self.passwords.hide(fd, name, content)

@@ -21,7 +21,7 @@ SHARED_LINES = (
     "option abortonclose",
     "# The IDs of the waiting requests whose clients are still connected.",
     "stick-table type string len 36 size 100k expire 1s store conn_cur",
-    "# After a reload, this takes a waiting request's deadline to the new worker.",
+    "# The script keeps a request's deadline in lb_wait. The PROXY header takes this ID to a new worker.",
     "unique-id-format %[var(txn.lb_wait)]",
     "# Mark the errors that HAProxy has made, so that the first pass can use its frontend's pages.",
     f"http-after-response set-header {ERROR_HEADER} %ST",
@@ -48,7 +48,7 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     name = proxy.section.name
     is_backend = f"{{ so_name -m str -- {name} }}"
     yield "# Each backend has a local socket with its name. The script holds a request until a server is UP"
-    yield "# or the milliseconds have passed. Waiting requests must not fill a frontend, so lb_frontends"
+    yield "# or the milliseconds have passed. Waiting requests may fill half of each maxconn, so lb_frontends"
     yield "# lists /NAME=MAXCONN for each frontend that has its own limit, or is only a slash."
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"

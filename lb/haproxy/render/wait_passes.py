@@ -56,7 +56,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
-        yield "# The script sets lb_no_server if too many requests wait, or if the wait has timed out."
+        yield "# The script sets lb_no_server at 1,000 waiting requests or half a maxconn, or at a timeout."
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
     yield NO_SERVER_RULE
@@ -143,7 +143,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     first pass stops tracking the ID.
     """
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
-    yield "# Only with HAProxy's cookie line, as with sticky_cookie, does a server's name follow the comma."
+    yield "# A second field tells the second pass a sticky session's server. It is empty without sessions."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

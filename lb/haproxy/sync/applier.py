@@ -518,7 +518,7 @@ class ConfigApplier:
 
     async def _swap(self, config: ParsedConfig) -> None:
         self.swaps += await self._target.changes.swap(config.content)
-        self._target.running.note_file(config)
+        self._target.running.remember(config)
 
     async def _save(self, config: ParsedConfig, reason: str, *, is_new: bool) -> int:
         await self._target.running.save_as_good(config)

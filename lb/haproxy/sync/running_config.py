@@ -67,6 +67,8 @@ class WorkerConfig(NamedTuple):
 class RunningConfig:
     """Identifies the configuration of the worker behind `haproxy`, which reads `file`.
 
+    A worker may run any recent version of haproxy.cfg, or ``.lb.good``. Only ``.lb.worker`` grants trust.
+
     Attributes:
         current: the last configuration that a worker was seen to run, or None if none is known yet.
             `save_as_good` sets it, and `restore_current` takes it over from the previous run.
@@ -87,8 +89,8 @@ class RunningConfig:
                 return config
         return await trio.to_thread.run_sync(parse_config, content)
 
-    def note_file(self, config: ParsedConfig) -> None:
-        """Remember that haproxy.cfg has `config`, which a worker may load from now on."""
+    def remember(self, config: ParsedConfig) -> None:
+        """Keep `config` among the recent configurations, because a worker runs it or may load it."""
         others = [each for each in self._recent if each.content != config.content]
         self._recent = [config, *others][:MAX_RECENT]
 
@@ -116,10 +118,10 @@ class RunningConfig:
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
         if not await self.establish_trust(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = await self._haproxy.compare(config, table, await self.removed())
+        difference = await self._haproxy.compare(config, table, await self.retired())
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
 
-    async def removed(self) -> frozenset[ServerName]:
+    async def retired(self) -> frozenset[ServerName]:
         """Return the servers that the worker may still have, although its configuration lacks them."""
         return frozenset((await self._store.read()).retired)
 
@@ -135,11 +137,11 @@ class RunningConfig:
         shown = [config for config in known if config is not None and _shows(table, config)]
         for config in shown:
             if await self.establish_trust(config.content, table.worker):
-                self.note_file(config)
+                self.remember(config)
                 return WorkerConfig(config, is_trusted=True)
         if not shown:
             return None
-        self.note_file(shown[0])
+        self.remember(shown[0])
         return WorkerConfig(shown[0], is_trusted=False)
 
     async def establish_trust(self, content: bytes, worker: WorkerIdentity | None) -> bool:
@@ -204,7 +206,7 @@ class RunningConfig:
     async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
         self.current = config
-        # HAProxy must keep its access to the file, and its user is known only while HAProxy runs.
+        # Hiding a password must not lock HAProxy out, and HAProxy's user is known only while it runs.
         await trio.to_thread.run_sync(self._file.passwords.hide_in_target)
         try:
             await trio.to_thread.run_sync(self._file.save_good, config.content)

@@ -115,7 +115,7 @@ class RuntimeUpdater:
             await self._running.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
-        removed = await self._running.removed()
+        removed = await self._running.retired()
         if difference := await self._haproxy.describe_server_mismatch(update.config, (), removed):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))

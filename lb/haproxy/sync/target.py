@@ -58,7 +58,7 @@ class SyncTarget:
         """
         file, change = await self.changes.inspect_file(desired.content)
         if expected := self.changes.expected:
-            self.running.note_file(await self.running.parse(expected, desired))
+            self.running.remember(await self.running.parse(expected, desired))
         await self.certificates.follow(desired.content)
         is_written = file == desired.content
         update, renewal, new_certificates = None, None, None

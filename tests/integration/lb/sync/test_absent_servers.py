@@ -63,7 +63,7 @@ async def test_a_server_returns_before_haproxy_cfg_is_written(site):
             config = parse_config(both)
             update = await target.updater.plan(config, await target.running.snapshot(config, {"web"}))
             assert await target.updater.perform(update)
-            assert B not in await target.running.removed()
+            assert B not in await target.running.retired()
 
 
 async def test_a_server_that_is_no_longer_kept_is_deleted_without_a_reload_also_after_a_restart(site):

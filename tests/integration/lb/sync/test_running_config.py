@@ -67,16 +67,16 @@ def table_with_digest(config, worker=WORKER):
 
 
 async def test_digest_alone_identifies_the_newest_matching_file_without_trust(running, config, edited):
-    running.note_file(config)
-    running.note_file(edited)
+    running.remember(config)
+    running.remember(edited)
     found, is_trusted = await running.track_worker(table_with_digest(config))
     assert found == edited
     assert not is_trusted
 
 
 async def test_recorded_start_identifies_the_file_that_the_worker_has_loaded(running, config, edited):
-    running.note_file(config)
-    running.note_file(edited)
+    running.remember(config)
+    running.remember(edited)
     await running.record_start(WORKER, config.content)
     found, is_trusted = await running.track_worker(table_with_digest(config))
     assert found == config
@@ -103,7 +103,7 @@ async def test_trust_covers_no_other_worker(running, config):
 
 async def test_failed_update_ends_the_trust(running, config):
     await running.record_start(WORKER, config.content)
-    running.note_file(config)
+    running.remember(config)
     running.distrust(WORKER)
     mismatch = await running.verify(config, table_with_digest(config))
     assert "did not complete" in mismatch.description
@@ -179,10 +179,10 @@ async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, r
 async def test_newer_files_displace_the_oldest_file_but_not_the_workers(site, running, config, is_trusted):
     if is_trusted:
         await running.record_start(WORKER, config.content)
-    running.note_file(config)
+    running.remember(config)
     newer_files = [parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 1)]
     for newer in newer_files:
-        running.note_file(newer)
+        running.remember(newer)
         assert await running.track_worker(table_with_digest(config)) == (config, is_trusted)
 
     displaced, kept = newer_files[:2]

@@ -16,11 +16,11 @@ from lb.queries.server_judge import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import (
     FRESH_CHECK,
-    MAX_UNAVAILABLE,
     NO_DEADLOCK,
     NO_REQUEST,
     NOT_WIDENED,
     RECOVERS,
+    WITHIN_LIMIT,
 )
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from tests.unit.lb.sim.test_invariants import play
@@ -203,7 +203,7 @@ def test_check_invariant_fails_if_an_old_result_is_believed(monkeypatch):
 
 def test_limit_invariant_fails_if_every_turn_is_granted(monkeypatch):
     monkeypatch.setattr(turn_report, "turn", lambda *_: (turns.Turn.FREE, []))
-    assert play(site(*everywhere("good")))[0].rule == MAX_UNAVAILABLE
+    assert play(site(*everywhere("good")))[0].rule == WITHIN_LIMIT
 
 
 def test_deadlock_invariant_fails_if_deploys_have_no_order(monkeypatch):
