@@ -16,8 +16,8 @@ class Host(VirtualHost):
         self.page = page
 
     async def probe(self, _endpoint, _check, _headers, _wait, scope):
-        if self.page == LOOP and scope is CheckScope.REDIRECTS:
-            return ProbeResult(warning=LOOP)
+        if " loop " in self.page and scope is CheckScope.REDIRECTS:
+            return ProbeResult(warning=self.page)
         return ProbeResult(self.page)
 
     def install(self, page, hold_id="x", **options):
@@ -35,10 +35,12 @@ def test_loop_always_fails_if_the_assets_are_checked():
     assert Host(LOOP).install(LOOP, check_assets=True).exit_code == 124
 
 
-def test_new_loop_fails_the_deploy_its_retry_and_an_undrain():
+@pytest.mark.parametrize("path", ["/", "/shop" * 7, "/shop" * 30], ids=len)
+def test_new_loop_fails_the_deploy_its_retry_and_an_undrain(path):
+    loop = LOOP.replace("GET /", f"GET {path}")
     host = Host("")
-    assert host.install(LOOP).exit_code == 124
-    assert host.install(LOOP, "retry").exit_code == 124
+    assert host.install(loop).exit_code == 124
+    assert host.install(loop, "retry").exit_code == 124
     assert host.run(undrain, hold_id="undrain", check=("/",), up_timeout=1).exit_code == 124
     assert host.install("", "rollback").exit_code == 0
 
