@@ -118,6 +118,7 @@ class TemplateVariables(Struct, frozen=True):
             "binds": tuple(with_ipv6(settings.tcp_listen or (), self.host.ipv6_ports)),
             "check_rules": tuple(backend_rules.check_rules(settings)),
             "tolerance": resilience.tolerance,
+            "marks_down": resilience.marks_down,
             "affinity_lines": list(resilience.affinity_lines),
             "rules": rules,
             "use_server": use_server_rule(
