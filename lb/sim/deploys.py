@@ -23,8 +23,10 @@ from gossip.sim.host import Host
 from gossip.sim.network import NetworkFault
 from lb.sim.balancer import SimulatedBalancer
 from lb.sim.deploy_host import DeployCommand, SimulatedDeploy, Site
-from lb.sim.deploy_invariants import DeployCheck, RecoveryCheck
+from lb.sim.deploy_invariants import DeployCheck
 from lb.sim.hold_keeper import SimulatedHoldKeeper
+from lb.sim.recovery_invariant import RecoveryCheck
+from lb.sim.rollout_invariants import RolloutCheck
 from lb.sim.servers import Release, Servers
 
 STEP_TIMEOUT = 15.0
@@ -68,6 +70,7 @@ class Deploys:
         self._triggers: list[tuple[Phase, float, str]] = []  # the phase, the delay and the command
         self._site = Site(cluster, servers, self._agents, log)
         self.check = DeployCheck(self._site, balancers, self.started_so_far)
+        self._rollout = RolloutCheck(self._site, balancers, self.started_so_far)
         self.recovery = RecoveryCheck(self._site, balancers, self.started_so_far)
 
     def started(self, host: Host) -> None:
@@ -83,7 +86,7 @@ class Deploys:
 
     def note_tick(self) -> None:
         """Check the invariants that depend on time, and record whether the site is idle."""
-        self.check.note_tick()
+        self._rollout.note_tick()
         self.recovery.note_tick()
         is_deploying = any(each.is_running or each.is_command_running for each in self.started_so_far)
         if is_deploying or self._site.servers.shared_faults.database_outages:
@@ -129,7 +132,7 @@ class Deploys:
             case ["expect-deploys", "ended" | "succeeded" as state]:
                 self.check.expect_ended(must_succeed=state == "succeeded")
             case ["expect-reached", release, hosts]:
-                self.check.expect_reached(release, at_most=int(hosts))
+                self._rollout.expect_reached(release, at_most=int(hosts))
 
     def _trigger(self, name: str, entered: Phase) -> None:
         """Schedule the commands that wait for the phase which a hold of the host `name` has `entered`."""
@@ -163,6 +166,10 @@ class Deploys:
 
         self._start(name, arguments).on_exit.append(start_next)
 
+    def _note_command(self, deploy: SimulatedDeploy) -> None:
+        self.check.note_command(deploy)
+        self._rollout.note_command(deploy)
+
     def _start(self, name: str, arguments: Sequence[str]) -> SimulatedDeploy:
         behaviour, duration, startup_time, *flags = arguments
         command = DeployCommand(Release(behaviour), float(duration), float(startup_time))
@@ -176,7 +183,7 @@ class Deploys:
             soak=SOAK_TIME if "soak" in flags else 0.0,
         )
         deploy = SimulatedDeploy(self._site, name, run_deploy, options, command)
-        deploy.on_command = partial(self.check.note_command, deploy)
+        deploy.on_command = partial(self._note_command, deploy)
         deploy.on_exit.append(partial(self.check.note_exit, deploy))
         self.started_so_far.append(deploy)
         self._site.servers.deployed.add(name)

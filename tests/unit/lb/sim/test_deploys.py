@@ -14,15 +14,10 @@ from lb.policy.reconciler import Reconciler
 from lb.queries import turn_report
 from lb.queries.server_judge import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
-from lb.sim.deploy_invariants import (
-    FRESH_CHECK,
-    NO_DEADLOCK,
-    NO_REQUEST,
-    NOT_WIDENED,
-    RECOVERS,
-    WITHIN_LIMIT,
-)
+from lb.sim.deploy_invariants import FRESH_CHECK, NO_DEADLOCK, NO_REQUEST
+from lb.sim.recovery_invariant import RECOVERS
 from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
+from lb.sim.rollout_invariants import NOT_WIDENED, WITHIN_LIMIT
 from tests.unit.lb.sim.test_invariants import play
 
 SEEDS = (2, 5, 161)

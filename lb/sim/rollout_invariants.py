@@ -1,0 +1,96 @@
+"""The invariants that limit how many hosts of a simulated site deploy at once, or get a bad release.
+
+The load balancers enforce these limits. They give each deploy a *turn* to run its command.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NoReturn
+
+from gossip.drain.holds import RELEASE_SEPARATOR
+from gossip.drain.turns import deploy_limit
+from gossip.serf.members import MemberStatus
+from gossip.sim.cluster import TICK
+from gossip.sim.errors import InvariantViolationError
+from lb.queries.backend_hosts import ABSENT_TIME
+from lb.sim.balancer import PLAN, SimulatedBalancer
+from lb.sim.deploy_host import SimulatedDeploy, Site
+from lb.sim.deploy_invariants import NO_CONTACT
+from lb.sim.roles import POOL
+
+WITHIN_LIMIT = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
+NOT_WIDENED = "a fault that all hosts share never widens a rollout"
+CONTAINED = "a release that fails its deploy reaches at most max_unavailable hosts"
+
+
+class RolloutCheck:
+    """Checks the invariants for `deploys`, a list that grows during the run."""
+
+    def __init__(
+        self, site: Site, balancers: Mapping[str, SimulatedBalancer], deploys: Sequence[SimulatedDeploy]
+    ) -> None:
+        self._site = site
+        self._balancers = balancers
+        self._deploys = deploys
+        self._lost: set[tuple[str, SimulatedDeploy]] = set()  # (load balancer, a deploy that it has lost)
+
+    def note_tick(self) -> None:
+        """Note the deploys that no longer have a turn, because a load balancer has lost their agents."""
+        for deploy in (each for each in self._deploys if each.is_command_running):
+            self._lost.update(
+                (name, deploy) for name in self._balancers if self._has_lost(name, deploy.host_name)
+            )
+
+    def _has_lost(self, balancer: str, agent: str) -> bool:
+        """Return whether `agent` has been gone for `ABSENT_TIME`, or is unknown to a restarted `balancer`."""
+        host = self._site.cluster.hosts[balancer]
+        if host.node is None or len(host.node.members()) == 1:  # the load balancer has not joined yet
+            return False
+        member = host.node.member(agent)
+        if member is None:
+            return True
+        if member.status not in (MemberStatus.FAILED, MemberStatus.LEFT):
+            return False
+        balancer_time = self._site.cluster.now + host.offset
+        # This test runs once per tick, but the load balancer may give up at any time before the next tick.
+        return balancer_time + TICK >= member.changed_at + ABSENT_TIME
+
+    def note_command(self, deploy: SimulatedDeploy) -> None:
+        """Check how many commands are running in the backend of `deploy`, whose command starts now."""
+        hosts = self._site.cluster.hosts
+        pool = hosts[deploy.host_name].tags.get(POOL)
+        peers = {name for name, host in hosts.items() if host.tags.get(POOL) == pool}
+        # A command that outlives its killed deploy does not count, because it must not block a rollback.
+        running = [d for d in self._deploys if d.is_command_running and d.is_running and d.host_name in peers]
+        if len({each.host_name for each in running}) < len(running):
+            self._fail(WITHIN_LIMIT, f"two commands run on one host: {', '.join(map(str, running))}")
+        for balancer in self._balancers:
+            counted = [each for each in running if self._counts_toward_limit(each, balancer)]
+            if len(counted) > deploy_limit(PLAN.max_unavailable, len(peers)):
+                detail = f"{balancer} has allowed {', '.join(map(str, counted))}"
+                self._fail(self._limit_rule(WITHIN_LIMIT), detail)
+
+    def _limit_rule(self, usual: str) -> str:
+        """Return the name under which to report a rollout that has reached too many hosts.
+
+        The limit is always the same. After an outage of all hosts, the report names that likely cause.
+        """
+        return NOT_WIDENED if self._site.servers.shared_faults.has_had_outage else usual
+
+    def _counts_toward_limit(self, deploy: SimulatedDeploy, balancer: str) -> bool:
+        if deploy.announced_risks(balancer) & NO_CONTACT or (balancer, deploy) in self._lost:
+            return False  # a load balancer cannot limit a deploy with which it has no contact
+        # The repair of a broken host needs no turn, because that host gets no requests anyway.
+        down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name)
+        was_down = down_at is not None and down_at >= deploy.started_at
+        is_repair = was_down or deploy.has_seen_own_failure  # an earlier deploy has left its host drained
+        return not is_repair
+
+    def expect_reached(self, release: str, *, at_most: int) -> None:
+        """Check on how many hosts the command of the release with this name has run."""
+        deploys = (each for each in self._deploys if each.options.id.endswith(RELEASE_SEPARATOR + release))
+        hosts = sorted({each.host_name for each in deploys if each.command_started_at is not None})
+        if len(hosts) > at_most:
+            self._fail(self._limit_rule(CONTAINED), f"{release} has reached {', '.join(hosts)}")
+
+    def _fail(self, rule: str, detail: str) -> NoReturn:
+        raise InvariantViolationError(rule, detail, self._site.cluster.now, self._site.log)
