@@ -1,42 +1,33 @@
 """Owns haproxy.cfg (the *target*), its backups and the last known good copy.
 
-`lb.haproxy.files.swap` replaces the target, by renaming a temporary file (the *candidate*).
-
-A rename can never work if the target is a mount point or the directory is read-only. `ConfigFile.open`
-reports that at startup rather than at the first change. This module knows nothing about members, templates or
-the running HAProxy.
+`lb.haproxy.files.swap` replaces the target, by renaming a temporary file (the *candidate*). This module
+knows nothing about members, templates or the running HAProxy.
 
 Every file that is written gets the owner and the permissions of the target. `lb.haproxy.files.passwords` may
 then narrow those permissions.
+
+With the setting ``wait_for_server``, haproxy.cfg loads a Lua script. That script is copied next to the
+target, because HAProxy may be unable to read gossip-lb's installation.
 """
 
 import hashlib
 import logging
 import os
-import re
 from contextlib import suppress
 from pathlib import Path
-from time import gmtime, strftime
 
-from gossip.errors import ConfigError, is_transient, os_reason
-from gossip.system.atomic_file import path_exists
 from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
+from lb.haproxy.files import backups, preflight
 from lb.haproxy.files.passwords import Passwords
 from lb.haproxy.files.permissions import copy_permissions
 from lb.haproxy.files.swap import MAX_CONFIG_BYTES, MayReplace, swap
 from lb.haproxy.process.validate import Validator
-from lb.state_files.directory import TEMP_PREFIX, TEMP_SUFFIX, Directory, SwapError
+from lb.state_files.directory import Directory, SwapError
 
 log = logging.getLogger("lb")
 
 NEW_FILE_MODE = 0o640
 GOOD_NAME = ".lb.good"
-MAX_COPIES = 100
-"""Maximum number of backups of each kind. Backups are never deleted, so at the limit no more are made.
-
-A file that needs a backup is then no longer overwritten.
-"""
-_BACKUP_SUFFIX = r"\.[a-z]+-\d{8}T\d{6}Z(-\d+)?"
 
 
 class RejectedError(SwapError):
@@ -62,9 +53,10 @@ class ConfigFile:
         # A rename onto a symbolic link would replace the link: use the file that it points to.
         self.target = Path(os.path.realpath(target))
         self.files = Directory(self.target.parent, self._set_permissions)
-        self.passwords = Passwords(self.files, lambda: self.target)
+        self.passwords = Passwords(self.files, lambda: self.target)  # `follow_link` may change the target
         self._validator = validator
-        self._lost_attributes: tuple[str, ...] = ()  # what `_set_permissions` could not copy last time
+        # What the last written file could not get from the target, such as its owner. `swap` reports it.
+        self._lost_attributes: tuple[str, ...] = ()
 
     @property
     def directory(self) -> Path:
@@ -86,19 +78,12 @@ class ConfigFile:
             ConfigError: another gossip-lb holds the lock, or a swap can never work in this directory.
             StartError: the directory cannot be locked at the moment.
         """
-        if not self.directory.is_dir():
-            raise ConfigError(f"cannot write {self.target}: {self.directory} is not a directory (create it)")
-        try:
-            is_special_file = path_exists(self.target) and not self.target.is_file()
-        except OSError as error:
-            raise ConfigError(f"cannot write {self.target}: {os_reason(error)}") from None
-        if is_special_file:
-            raise ConfigError(f"cannot write {self.target}: it is not a regular file")
+        preflight.check_path(self.target)
         self.files.hold()
         try:
             self.files.remove_candidates()
             self._hide_old_copies()
-            return self._probe()
+            return preflight.try_rename(self.files, self.target)
         except BaseException:
             self.close()
             raise
@@ -153,7 +138,7 @@ class ConfigFile:
             RejectedError: `content` is invalid.
             SwapError: the candidate could not be written.
         """
-        # Unlike a swap, this must leave no copy of wait_for_server's script. So it loads the original.
+        # A mere validation must leave no file behind, so the candidate loads the installed Lua script.
         content = _within_limit(with_installed_script(content))
         with self.files.candidate(self.target.name, content) as candidate:
             self._validate(candidate, shown_as)
@@ -161,6 +146,8 @@ class ConfigFile:
 
     def swap(self, content: bytes, *, may_replace: MayReplace = None, should_validate: bool = True) -> bool:
         """Replace the target with `content`. Return False if the target already has that content.
+
+        `may_replace` lists the contents that may be overwritten, which protects an operator's recent edit.
 
         Raises:
             RejectedError: `content` is invalid. The target is unchanged, but its script may be updated.
@@ -177,12 +164,15 @@ class ConfigFile:
         return True
 
     def write_script_of(self, content: bytes) -> None:
-        """Write the script of `wait_for_server`, if `content` loads it.
+        """Copy the Lua script next to the target, if the configuration `content` loads that script.
 
         Raises:
             SwapError: the script could not be written.
         """
-        if loads_script(content) and self._read_optional(COPY_NAME) != (script := SCRIPT.read_bytes()):
+        if not loads_script(content):
+            return
+        script = SCRIPT.read_bytes()
+        if self._read_optional(COPY_NAME) != script:
             self.write_sibling(COPY_NAME, script)
 
     def save_good(self, content: bytes) -> None:
@@ -203,46 +193,25 @@ class ConfigFile:
         self.files.write(name, _within_limit(content))
 
     def back_up(self, content: bytes, kind: str) -> Path:
-        """Back up `content` as ``<file>.<kind>-<UTC time>``, and return the path of the backup.
-
-        The backup gets the target's owner and mode. Backups are never overwritten or deleted. If the newest
-        backup already has this content, its path is returned.
+        """Back up `content` with the target's owner and mode, and return the path of the backup.
 
         Raises:
-            SwapError: the backup could not be written, or `MAX_COPIES` backups of this kind exist.
+            SwapError: the backup could not be written, or too many backups of this `kind` exist.
         """
-        prefix = f"{self.target.name}.{kind}-"
-        copies = sorted(name for name in self.files.names() if name.startswith(prefix))
-        if copies and self._read_optional(copies[-1]) == content:
-            with suppress(OSError):  # the attempt that made this copy may have ended before its sync
-                self.files.sync()
-            return self.directory / copies[-1]
-        if len(copies) >= MAX_COPIES:
-            advice = "delete those no longer needed"
-            raise SwapError(f"{self.directory} has {len(copies)} files {prefix}*: {advice}")
-        stamp = strftime("%Y%m%dT%H%M%SZ", gmtime())
-        with self.files.candidate(prefix, content) as candidate:
-            for suffix in ("", *(f"-{number}" for number in range(2, MAX_COPIES + 2))):
-                path = self.directory / f"{prefix}{stamp}{suffix}"
-                try:
-                    self.files.link(candidate.name, path.name)  # unlike a rename, never replaces a file
-                except FileExistsError:
-                    continue
-                except OSError as error:
-                    raise SwapError(f"cannot keep a copy of {self.target}: {error.strerror}") from error
-                return path
-        raise SwapError(f"cannot keep a copy of {self.target}: all backup names are in use")
+        return backups.back_up(self.files, self.target, content, kind, self._read_optional)
 
     def _hide_old_copies(self) -> None:
         """Hide the passwords in the copies that earlier releases wrote with the target's mode."""
-        is_backup = re.compile(re.escape(self.target.name) + _BACKUP_SUFFIX).fullmatch
         with suppress(SwapError):
             for name in self.files.names():
-                if name == GOOD_NAME or is_backup(name):
+                if name == GOOD_NAME or backups.is_backup(name, self.target):
                     self.passwords.hide_in_file(name)
 
     def _set_permissions(self, fd: int, name: str, content: bytes) -> None:
-        """Give the candidate for the file `name` the owner and the permissions of the target."""
+        """Give the candidate for the file `name` the owner and the permissions of the target.
+
+        `files` calls this for every file that it writes.
+        """
         try:
             old = self.files.open(self.target.name, os.O_RDONLY | os.O_NONBLOCK)
         except FileNotFoundError:
@@ -269,32 +238,6 @@ class ConfigFile:
         except SwapError as error:
             log.warning("cannot read a file of an earlier run", extra={"reason": str(error)})
             return None
-
-    def _probe(self) -> str:
-        """Write and rename a small test file, and check for conditions that would make a real swap fail."""
-        if self.target.exists() and self.files.is_mount_point(self.target.name):
-            raise ConfigError(
-                f"cannot swap {self.target}: it is a mount point, and a rename over one fails (EBUSY); "
-                f"mount the directory {self.directory} instead of the file"
-            )
-        try:
-            renamed = f"{TEMP_PREFIX}probe{TEMP_SUFFIX}"
-            with self.files.candidate(renamed, b"probe\n") as candidate:
-                self.files.rename(candidate.name, renamed, sync=False)
-            self.files.unlink(renamed)
-        except SwapError as error:
-            if isinstance(error.__cause__, OSError) and is_transient(error.__cause__):
-                return str(error)
-            raise ConfigError(
-                f"{error} (the directory must be writable, and this user must be allowed to give a file "
-                f"the owner of {self.target})"
-            ) from error
-        except OSError as error:
-            reason = f"cannot rename within {self.directory}: {error.strerror}"
-            if is_transient(error):
-                return reason
-            raise ConfigError(reason) from error
-        return ""
 
 
 def _within_limit(content: bytes) -> bytes:

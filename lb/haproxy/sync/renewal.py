@@ -90,11 +90,11 @@ class Renewer:
         return True
 
     async def _record_start(self, renewal: Renewal) -> None:
-        await self._running.begin_renewal(renewal.running.content, renewal.desired.content)
+        await self._running.trust.begin_renewal(renewal.running.content, renewal.desired.content)
         await self._files.record(renewal.loaded.worker, renewal.loaded.digest, coming=renewal.files_digest)
 
     async def _record_end(self, renewal: Renewal) -> None:
         # A busy worker runs the command late. The configuration then stays *coming*, which is trusted too.
         with suppress(TimedOutError):
-            await self._running.finish_update(renewal.desired)
+            await self._running.trust.finish_update(renewal.desired)
         await self._files.record(renewal.loaded.worker, renewal.files_digest)

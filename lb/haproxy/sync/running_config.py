@@ -1,19 +1,10 @@
 """Knows which configuration the HAProxy worker runs. No other module keeps track of that.
 
-Every configuration that gossip-lb writes contains its own digest, and the worker reports that digest. A
-matching digest is not proof, because a file that an operator has edited keeps its digest line. So a worker is
-*trusted* to run a configuration only in these cases:
+Every configuration that gossip-lb writes contains its own digest, and the worker reports that digest. So this
+module looks the digest up among the recent configurations. A file that an operator has edited keeps its
+digest line, so the worker must also be *trusted* to run the whole file. `WorkerTrust` decides that.
 
-- gossip-lb reloaded HAProxy with that configuration, or updated the worker to it through the Runtime API.
-- The worker started after haproxy.cfg last changed, and haproxy.cfg has that content.
-
-The trusted worker is stored in ``.lb.worker``, and the last configuration that worked in ``.lb.good``. So a
-restart of gossip-lb needs no reload. ``.lb.worker`` has these fields, in which a *hash* covers a whole file,
-and so changes with an operator's edit:
-
-- `content`: the hash of the configuration that the worker runs.
-- `coming`: the hash of the configuration that a runtime update or a certificate renewal is applying.
-- `retired`: the removed servers that have not been deleted from the worker yet.
+The last configuration that worked is stored in ``.lb.good``, for a rollback and for the next start.
 """
 
 import logging
@@ -27,10 +18,10 @@ from msgspec import Struct
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
-from lb.haproxy.files.config_file import ConfigFile, content_hash
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.record_store import WorkerRecordStore
-from lb.haproxy.sync.worker_record import first_worker_has_read, has_read
-from lb.policy.view import ServerName, WorkerIdentity
+from lb.haproxy.sync.worker_trust import WorkerTrust
+from lb.policy.view import ServerName
 from lb.state_files.directory import SwapError
 
 log = logging.getLogger("lb.deploy.deployer")  # users may filter their logs by this name
@@ -67,23 +58,24 @@ class WorkerConfig(NamedTuple):
 class RunningConfig:
     """Identifies the configuration of the worker behind `haproxy`, which reads `file`.
 
-    A worker may run any recent version of haproxy.cfg, or ``.lb.good``. Only ``.lb.worker`` grants trust.
+    A worker may run any recent version of haproxy.cfg, or ``.lb.good``.
 
     Attributes:
         current: the last configuration that a worker was seen to run, or None if none is known yet.
             `save_as_good` sets it, and `restore_current` takes it over from the previous run.
+        trust: must be notified of each reload and runtime update.
     """
 
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
         self.current: ParsedConfig | None = None
+        self.trust = WorkerTrust(file, haproxy, store)
         self._file = file
         self._haproxy = haproxy
         self._store = store
         self._recent: list[ParsedConfig] = []  # most recently used first
-        self._broken: WorkerIdentity | None = None  # a worker in which a runtime update failed
 
     async def parse(self, content: bytes, *known: ParsedConfig) -> ParsedConfig:
-        """Return `content` parsed. If one of `known` or a recent configuration has it, return that one."""
+        """Return `content` parsed. Parsing is slow, so `known` and recent configurations are reused."""
         for config in (*known, self.current, *self._recent):
             if config is not None and config.content == content:
                 return config
@@ -97,7 +89,7 @@ class RunningConfig:
     async def snapshot(self, desired: ParsedConfig, backends: Collection[str] | None = None) -> ServerTable:
         """Query the worker, for a comparison with `desired` or with any recent configuration.
 
-        `lb.haproxy.api.server_table` explains `backends`.
+        Only the servers of `backends` need to be current. With None, all servers are read.
 
         Raises:
             HAProxyError: the worker does not respond.
@@ -105,18 +97,22 @@ class RunningConfig:
         runtime = self._haproxy.runtime
         if backends is None:
             await runtime.identity()  # notices a hung worker sooner, because the table has a long timeout
+        # The worker has its digest in an HAProxy variable, whose name may differ between configurations.
         variables = {config.digest_variable for config in (desired, *self._recent)}
         return await runtime.table(backends, sorted(variables))
 
     async def verify(self, config: ParsedConfig, table: ServerTable) -> Mismatch | None:
-        """Try to `establish_trust` that the worker of `table` runs `config`. Return what differs, or None."""
+        """Compare the worker of `table` with `config`. Return the first difference, or None.
+
+        If the worker's start time proves that it has loaded `config`, the worker becomes trusted.
+        """
         if config.digest is not None and not _shows(table, config):
             shown = table.digest(config.digest_variable) or "none"
             description = f"it shows digest {shown[:SHORT_DIGEST]} instead of {config.digest[:SHORT_DIGEST]}"
             return Mismatch(MismatchKind.DIGEST, description)
-        if table.worker == self._broken:
+        if self.trust.is_broken(table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
-        if not await self.establish_trust(config.content, table.worker):
+        if not await self.trust.establish(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
         difference = await self._haproxy.compare(config, table, await self.retired())
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
@@ -130,68 +126,19 @@ class RunningConfig:
 
         Return None if no recent configuration has that digest, or if only a reload can repair the worker.
         """
-        if table.worker == self._broken:
+        if self.trust.is_broken(table.worker):
             return None
         known = (*self._recent, await self.read_good())
         # An operator's edit has the digest of the file that it began as, so there may be several.
         shown = [config for config in known if config is not None and _shows(table, config)]
         for config in shown:
-            if await self.establish_trust(config.content, table.worker):
+            if await self.trust.establish(config.content, table.worker):
                 self.remember(config)
                 return WorkerConfig(config, is_trusted=True)
         if not shown:
             return None
         self.remember(shown[0])
         return WorkerConfig(shown[0], is_trusted=False)
-
-    async def establish_trust(self, content: bytes, worker: WorkerIdentity | None) -> bool:
-        """Record that `worker` runs `content` if its start time proves that. Return whether it is trusted."""
-        if worker is None or worker == self._broken:
-            return False
-        if (await self._store.read()).trusts(worker, content):
-            return True
-        if await self._started_from_file(content, worker):
-            await self.record_start(worker, content)
-            return True
-        return False
-
-    async def _started_from_file(self, content: bytes, worker: WorkerIdentity) -> bool:
-        if await trio.to_thread.run_sync(has_read, worker, content, self._file):
-            return True
-        # The start of the first worker is known more precisely: it is the start of the master.
-        processes = await self._haproxy.processes()
-        if processes is None or processes.reloads or processes.worker != worker.pid:
-            return False
-        return await trio.to_thread.run_sync(first_worker_has_read, processes.master, content, self._file)
-
-    async def record_start(self, worker: WorkerIdentity, content: bytes) -> None:
-        """Trust a worker that has loaded `content` from haproxy.cfg."""
-        await self._store.update(worker=worker, content=content_hash(content), coming="", retired=())
-
-    async def begin_update(self, content: bytes) -> None:
-        """Before servers change, trust the worker with `content` too, so that a crash needs no reload.
-
-        This changes the record only in memory. `AdminStates.changing_servers` writes the record anyway,
-        before the update's first command.
-        """
-        await self._store.stage(coming=content_hash(content))
-
-    async def begin_renewal(self, old: bytes, new: bytes) -> None:
-        """Before certificates change, trust the worker with both configurations, and write the record."""
-        await self._store.update(content=content_hash(old), coming=content_hash(new))
-
-    async def finish_update(self, config: ParsedConfig) -> None:
-        """Make the worker report the digest of `config`, and trust it with that configuration alone.
-
-        Raises:
-            HAProxyError: the worker does not respond, or rejects the command.
-        """
-        await self._haproxy.runtime.set_digest(config.digest_variable, config.digest or "")
-        await self._store.update(content=content_hash(config.content), coming="")
-
-    def distrust(self, worker: WorkerIdentity) -> None:
-        """Record that the servers of `worker` are in an unknown state until HAProxy is reloaded."""
-        self._broken = worker
 
     async def read_good(self) -> ParsedConfig | None:
         """Return the stored configuration that a worker was last seen to run, even by a previous run."""
@@ -201,12 +148,13 @@ class RunningConfig:
     async def restore_current(self) -> None:
         """At a start, assume that the worker runs the stored configuration, until a comparison says more."""
         good = await self.read_good()
-        self.current = self.current or good
+        self.current = self.current or good  # another task may have set it during the read
 
     async def save_as_good(self, config: ParsedConfig) -> None:
         """Store the configuration that the worker runs, for a rollback and for the next start."""
         self.current = config
-        # Hiding a password must not lock HAProxy out, and HAProxy's user is known only while it runs.
+        # A haproxy.cfg with a password must not be readable by all users, but HAProxy must still read it.
+        # So its permissions can only be narrowed now, when a running HAProxy shows its user.
         await trio.to_thread.run_sync(self._file.passwords.hide_in_target)
         try:
             await trio.to_thread.run_sync(self._file.save_good, config.content)

@@ -97,7 +97,7 @@ class RuntimeUpdater:
         except TimedOutError:
             raise
         except HAProxyError as error:
-            self._running.distrust(update.worker)
+            self._running.trust.mark_broken(update.worker)
             log.warning("cannot change servers by commands: reloading", extra={"reason": str(error)})
             return False
         return True
@@ -112,7 +112,7 @@ class RuntimeUpdater:
         added = (replace(s, state=initial.get(s.address.name, AdminState.READY)) for s in update.change.added)
         change = replace(update.change, added=tuple(added))
         if update.is_trusted:
-            await self._running.begin_update(update.config.content)
+            await self._running.trust.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
         removed = await self._running.retired()
@@ -120,7 +120,7 @@ class RuntimeUpdater:
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))
         if update.is_trusted:
-            await self._running.finish_update(update.config)
+            await self._running.trust.finish_update(update.config)
             await states.cancel_removals(update.config)  # a kept server must not wait for haproxy.cfg
 
 

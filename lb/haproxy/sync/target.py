@@ -132,7 +132,7 @@ class SyncTarget:
         content = config.content
         # The reload has its own timeout. If it were cancelled here, HAProxy would continue with it anyway.
         with trio.CancelScope(shield=True):
-            must_reload |= not await self.running.establish_trust(content, await self.haproxy.identity())
+            must_reload |= not await self.running.trust.establish(content, await self.haproxy.identity())
             # Read before the reload, so that a renewal during the reload causes another reload.
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:
@@ -141,7 +141,7 @@ class SyncTarget:
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content
                 if worker is not None and worker.pid == result.worker and is_unchanged:
-                    await self.running.record_start(worker, content)
+                    await self.running.trust.record_start(worker, content)
                     if certificates is not None:
                         await self.certificates.record(worker, certificates)
         return result.seconds

@@ -1,7 +1,7 @@
 """What gossip-lb knows about the HAProxy worker, stored next to haproxy.cfg so that it survives a restart.
 
 ``.lb.worker`` has the worker's identity, its configuration, and the server states that gossip-lb has set.
-``.lb.manual`` has the server states that an operator has set. `lb.haproxy.sync.running_config` and
+``.lb.manual`` has the server states that an operator has set. `lb.haproxy.sync.worker_trust` and
 `lb.haproxy.sync.admin_states` explain how these facts are used.
 """
 

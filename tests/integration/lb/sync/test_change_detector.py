@@ -4,7 +4,8 @@ import pytest
 
 from lb.haproxy.config.managed_block import BEGIN, END
 from lb.haproxy.files import edit_backup
-from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
+from lb.haproxy.files.backups import MAX_COPIES
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.swap import ChangedError
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.change_detector import ChangeDetector, ChangeKind

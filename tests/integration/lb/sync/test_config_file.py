@@ -15,6 +15,7 @@ import pytest
 
 from gossip.errors import ConfigError
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile, RejectedError
+from lb.haproxy.files.preflight import try_rename
 from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.haproxy.process.validate import Validator
 from lb.state_files import directory as directories
@@ -197,7 +198,7 @@ def test_candidate_that_cannot_be_created_is_reported(target: Path, monkeypatch:
     with pytest.raises(SwapError, match=r"cannot create a candidate in .*Read-only file system"):
         file.swap(NEW)
     with pytest.raises(ConfigError, match="must be writable"):
-        ConfigFile(target, ACCEPT)._probe()
+        try_rename(file.files, target)
 
 
 def test_last_known_good_that_cannot_be_written_is_reported(

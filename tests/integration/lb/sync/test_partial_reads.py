@@ -38,7 +38,7 @@ async def test_new_server_is_added_with_the_third_request_and_no_other_backend_i
 
     async with site.running(content(site, 1)):
         target = sync_target(site)
-        await target.running.record_start(await site.haproxy.runtime.identity(), content(site, 1))
+        await target.running.trust.record_start(await site.haproxy.runtime.identity(), content(site, 1))
         await target.admin_states.reconcile()
         monkeypatch.setattr(CommandSocket, "ask", recording_ask)
         observed = await target.observe(parse_config(content(site, 1, 2)), QUICK, is_full=False)

@@ -77,52 +77,52 @@ async def test_digest_alone_identifies_the_newest_matching_file_without_trust(ru
 async def test_recorded_start_identifies_the_file_that_the_worker_has_loaded(running, config, edited):
     running.remember(config)
     running.remember(edited)
-    await running.record_start(WORKER, config.content)
+    await running.trust.record_start(WORKER, config.content)
     found, is_trusted = await running.track_worker(table_with_digest(config))
     assert found == config
     assert is_trusted
 
 
 async def test_trust_outlasts_a_restart(running, restart, config):
-    await running.record_start(WORKER, config.content)
+    await running.trust.record_start(WORKER, config.content)
     assert await restart().verify(config, table_with_digest(config)) is None
 
 
 async def test_trust_covers_no_edited_file(running, config, edited):
-    await running.record_start(WORKER, config.content)
+    await running.trust.record_start(WORKER, config.content)
     mismatch = await running.verify(edited, table_with_digest(config))
     assert mismatch.kind is MismatchKind.UNTRUSTED
 
 
 async def test_trust_covers_no_other_worker(running, config):
-    await running.record_start(WORKER, config.content)
+    await running.trust.record_start(WORKER, config.content)
     mismatch = await running.verify(config, table_with_digest(config, OTHER_WORKER))
     assert mismatch.kind is MismatchKind.UNTRUSTED
-    assert not await running.establish_trust(config.content, worker=None)
+    assert not await running.trust.establish(config.content, worker=None)
 
 
 async def test_failed_update_ends_the_trust(running, config):
-    await running.record_start(WORKER, config.content)
+    await running.trust.record_start(WORKER, config.content)
     running.remember(config)
-    running.distrust(WORKER)
+    running.trust.mark_broken(WORKER)
     mismatch = await running.verify(config, table_with_digest(config))
     assert "did not complete" in mismatch.description
     assert await running.track_worker(table_with_digest(config)) is None
-    assert not await running.establish_trust(config.content, WORKER)
+    assert not await running.trust.establish(config.content, WORKER)
 
 
 async def test_interrupted_update_is_trusted_on_both_sides_but_not_in_a_new_worker(site, file, restart):
     store = WorkerRecordStore(file)
     running = RunningConfig(file, site.haproxy, store)
-    await running.record_start(WORKER, b"old")
+    await running.trust.record_start(WORKER, b"old")
     await store.update(retired=(SERVER,))
-    await running.begin_update(b"new")
+    await running.trust.begin_update(b"new")
     await store.update()  # stores what `begin_update` has staged
-    assert await restart().establish_trust(b"old", WORKER)
-    assert await restart().establish_trust(b"new", WORKER)
+    assert await restart().trust.establish(b"old", WORKER)
+    assert await restart().trust.establish(b"new", WORKER)
 
-    await running.record_start(OTHER_WORKER, b"old")
-    assert not await restart().establish_trust(b"new", OTHER_WORKER)
+    await running.trust.record_start(OTHER_WORKER, b"old")
+    assert not await restart().trust.establish(b"new", OTHER_WORKER)
     assert read_record(file).retired == ()
 
 
@@ -135,20 +135,20 @@ def worker_started_at(timestamp):
 
 async def test_worker_that_started_clearly_after_the_last_change_has_read_the_file(site, restart):
     worker = worker_started_at(time.time() + 3600)
-    assert not await restart().establish_trust(b"first", worker)  # the file does not exist yet
+    assert not await restart().trust.establish(b"first", worker)  # the file does not exist yet
 
     site.config.write_bytes(b"first")
-    assert not await restart().establish_trust(b"second", worker)
-    assert await restart().establish_trust(b"first", worker)
+    assert not await restart().trust.establish(b"second", worker)
+    assert await restart().trust.establish(b"first", worker)
 
     site.config.write_bytes(b"second")
-    assert await restart().establish_trust(b"first", worker)  # the previous step has recorded the worker
+    assert await restart().trust.establish(b"first", worker)  # the previous step has recorded the worker
 
 
 async def test_worker_that_started_within_the_margin_may_have_read_an_older_file(site, running):
     site.config.write_bytes(b"first")
     worker = worker_started_at(site.config.stat().st_ctime + START_MARGIN)
-    assert not await running.establish_trust(b"first", worker)
+    assert not await running.trust.establish(b"first", worker)
 
 
 async def test_start_of_a_missing_process_or_of_another_program_proves_nothing():
@@ -170,7 +170,7 @@ async def test_mismatch_names_the_digest_that_the_worker_reports(site, running, 
 
 async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, running):
     desired = parse_config(site.content({"a": 1}))
-    await running.record_start(WORKER, desired.content)
+    await running.trust.record_start(WORKER, desired.content)
     mismatch = await running.verify(desired, table_with_digest(desired))
     assert mismatch.kind is MismatchKind.SERVERS
 
@@ -178,7 +178,7 @@ async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, r
 @pytest.mark.parametrize("is_trusted", [False, True])
 async def test_newer_files_displace_the_oldest_file_but_not_the_workers(site, running, config, is_trusted):
     if is_trusted:
-        await running.record_start(WORKER, config.content)
+        await running.trust.record_start(WORKER, config.content)
     running.remember(config)
     newer_files = [parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 1)]
     for newer in newer_files:

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from lb.haproxy.config.parser import BLANK_DIGEST, set_digest
-from lb.haproxy.files.config_file import MAX_COPIES, ConfigFile
+from lb.haproxy.files.backups import MAX_COPIES
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.process.discovery import RECORD_NAME as HAPROXY_RECORD
 from lb.haproxy.process.discovery import ProcessRecord
 from lb.haproxy.process.validate import Validator
