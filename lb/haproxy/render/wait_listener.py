@@ -15,13 +15,16 @@ ERROR_HEADER = "X-Gossip-Error"
 ERRORS = ("502", "503", "504")
 SHARED_LINES = (
     "# wait_for_server: requests wait here, and then pass their backend a second time.",
+    "#   client -> backend (first pass) -> this listener -> backend (second pass) -> server",
+    "# If the backend again has no server, the second pass returns here, and so acts as a first pass.",
+    "# An old worker releases its requests after a reload. They return in that way to the new worker.",
     "mode http",
     "# The first pass enforces the timeouts, so these have HAProxy's maximum.",
     *(f"timeout {name} 24d" for name in ("client", "connect", "server")),
     "option abortonclose",
     "# The IDs of the waiting requests whose clients are still connected.",
     "stick-table type string len 36 size 100k expire 1s store conn_cur",
-    "# The script keeps a request's deadline in lb_wait. The PROXY header takes this ID to a new worker.",
+    "# The script keeps a request's deadline in lb_wait. The PROXY header keeps it if the request returns.",
     "unique-id-format %[var(txn.lb_wait)]",
     "# Mark the errors that HAProxy has made, so that the first pass can use its frontend's pages.",
     f"http-after-response set-header {ERROR_HEADER} %ST",
@@ -67,8 +70,8 @@ def limits_rule(frontends: Iterable[Proxy]) -> str:
 def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[str]:
     """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
     if can_second_pass_retry(proxy, listener):
-        yield "# Only one pass may retry. The script sets lb_untried unless the request came here after a"
-        yield "# failed attempt, in which case its first pass retries."
+        yield "# Only one pass may retry. If the last server fails during a request, the first pass retries"
+        yield "# here, without X-Gossip-Wait. For all other requests, the script sets lb_untried."
         yield f"http-request disable-l7-retry if {is_backend} {_WAS_RETRIED}"
     else:
         yield "# Only the first pass retries, because the second pass would skip your own rules."

@@ -39,13 +39,13 @@ _NEEDS_NO_SERVER = re.compile(
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
     yield f"# wait_for_server: while no server is UP, a backup server takes requests to {WAIT_NAME}."
+    yield from abort_option(proxy)
     yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
     yield "# Without a maxqueue, connslots would report no number."
-    yield from abort_option(proxy)
     yield _backup_server(proxy, listener.socket)
-    yield "# A request will wait if only the backup server is usable."
+    yield "# A request will wait if only the backup server is usable. nbsrv is the cheaper test."
     yield from _request_rules(proxy, listener)
     yield "# If HAProxy itself has failed the second pass, send this frontend's error page instead."
     yield from _response_rules(proxy)
@@ -63,10 +63,10 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield from wait_cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
     if can_second_pass_retry(proxy, listener):
-        yield "# Only the second pass retries, so that the attempts do not multiply."
+        yield "# If a request waits at once, only its second pass retries, so attempts do not multiply."
         yield f"http-request disable-l7-retry if {_WILL_WAIT}"
     yield from _remove_first_forwardfor(proxy)
-    yield "# The second pass skips the later request rules, because the first pass has run them."
+    yield "# A second pass needs the rules above to wait again. Later rules, such as yours, run only once."
     yield f"http-request allow if {_SECOND_PASS}"
 
 
@@ -143,7 +143,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     first pass stops tracking the ID.
     """
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
-    yield "# A second field tells the second pass a sticky session's server. It is empty without sessions."
+    yield "# The server named by a sticky_cookie, if any, follows the comma. The script removes the header."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

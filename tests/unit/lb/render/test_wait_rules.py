@@ -98,7 +98,7 @@ def test_other_lines_leave_the_listener_in_place(lines):
 @pytest.mark.parametrize(
     ("line", "added"),
     [
-        ("no option abortonclose", "abortonclose\n    server"),
+        ("no option abortonclose", "abortonclose\n    # The PROXY"),
         *((f"default-server {option} 9", "mark-down") for option in ("inter", "downinter", "fall", "rise")),
         ("http-request disable-l7-retry", "lb_untried"),
         ("acl idempotent method GET", "lb_untried"),
