@@ -1,7 +1,7 @@
 """The invariants of ``gossip deploy``, checked against what really happens on a simulated site.
 
-A deploy may break a promise only if a warning has announced that `Risk`. Each warning excuses only the load
-balancers that it names.
+A deploy may break `NO_REQUEST` or `FRESH_CHECK` only if a warning has announced that `Risk`. Each warning
+excuses only the load balancers that it names.
 
 `rollout_invariants` and `recovery_invariant` have the invariants that concern several hosts.
 """
@@ -25,7 +25,7 @@ FRESH_CHECK = (
 )
 NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
 LATER_WINS = "on one host, no command starts after the command of a later deploy"
-START_TIME = 12.0
+MAX_START_DELAY = 12.0
 """Seconds that a deploy may need to announce itself. Deploys that start closer together have no order."""
 
 NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
@@ -79,7 +79,7 @@ class DeployCheck:
     def _expect_no_later_command(self, deploy: SimulatedDeploy) -> None:
         for other in self._deploys:
             has_run = other.host_name == deploy.host_name and other.command_started_at is not None
-            if has_run and other.started_at > deploy.started_at + START_TIME:
+            if has_run and other.started_at > deploy.started_at + MAX_START_DELAY:
                 self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
 
     def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:

@@ -1,6 +1,8 @@
 """The invariants that limit how many hosts of a simulated site deploy at once, or get a bad release.
 
 The load balancers enforce these limits. They give each deploy a *turn* to run its command.
+
+A deploy does not count if it was killed, has no contact with the load balancer, or repairs a broken host.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,6 +21,7 @@ from lb.sim.roles import POOL
 
 WITHIN_LIMIT = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
 NOT_WIDENED = "a fault that all hosts share never widens a rollout"
+"""Not a check of its own: the name under which the other two are reported after such a fault."""
 CONTAINED = "a release that fails its deploy reaches at most max_unavailable hosts"
 
 

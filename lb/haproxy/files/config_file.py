@@ -92,7 +92,7 @@ class ConfigFile:
         """Switch to the file that `path` now resolves to, if that file is not the current target.
 
         Raises:
-            ConfigError: the new target cannot be used (see `open`). The current target stays in use.
+            ConfigError: the new target's directory cannot be used. The current target stays in use.
         """
         target = Path(os.path.realpath(path))
         if target == self.target:

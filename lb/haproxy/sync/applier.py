@@ -156,7 +156,7 @@ class ConfigApplier:
     @property
     def running(self) -> ParsedConfig | None:
         """The last configuration that HAProxy was seen to run, or None if none is known yet."""
-        return self._target.running.current
+        return self._target.running.good
 
     @property
     def rejected(self) -> RejectedConfig | None:
@@ -251,7 +251,7 @@ class ConfigApplier:
     async def run(self) -> None:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
-        await target.running.restore_current()  # during a freeze, no round tells which configuration runs
+        await target.running.load_saved_good()  # during a freeze, no round tells which configuration runs
         monitor = WorkerMonitor(
             target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )
@@ -521,6 +521,9 @@ class ConfigApplier:
         self._target.running.remember(config)
 
     async def _save(self, config: ParsedConfig, reason: str, *, is_new: bool) -> int:
+        # A haproxy.cfg with a password must not be readable by all users, but HAProxy must still read it.
+        # So its permissions can only be narrowed now, when a running HAProxy shows its user.
+        await trio.to_thread.run_sync(self._target.file.passwords.hide_in_target)
         await self._target.running.save_as_good(config)
         return await self._on_applied(config, reason, is_new)
 

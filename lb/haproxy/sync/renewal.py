@@ -1,12 +1,14 @@
 """Gives the worker renewed certificates without a reload, which would close its WebSockets.
 
-haproxy.cfg is swapped first, so that a restart of HAProxy serves the new certificates. gossip-lb may crash
-after any later step, so the steps have this order:
+A renewal changes haproxy.cfg, because that file then names a new crt-list. The caller has already swapped
+haproxy.cfg, so a restart of HAProxy serves the new certificates.
 
-1. Mark the new state as *coming* in two records: the worker's configuration in `RunningConfig`, and its
-   certificate files in `CertificateFiles`. A restarted gossip-lb recognizes an interrupted renewal by them.
+Two records describe the worker. `WorkerTrust` stores its configuration, and `CertificateFiles` stores the
+digest of its certificate files. gossip-lb may crash at any time, so a renewal has these steps:
+
+1. Store the new state next to the old state in both records. After a crash, that shows the interruption.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
-3. Make the worker report the new configuration's digest, and mark both records as complete.
+3. Make the worker report the new configuration, and keep only the new state in both records.
 """
 
 import logging
@@ -22,7 +24,7 @@ from lb.haproxy.api.command_socket import HAProxyError, TimedOutError
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.ssl_certificates import replace_certificates
 from lb.haproxy.config.parsed_config import ParsedConfig
-from lb.haproxy.sync.certificate_files import CertificateFiles, Loaded
+from lb.haproxy.sync.certificate_files import CertificateFiles
 from lb.haproxy.sync.running_config import RunningConfig
 from lb.haproxy.sync.runtime_or_reload import may_be_renewal
 from lb.policy.view import WorkerIdentity
@@ -32,18 +34,20 @@ log = logging.getLogger("lb")
 FindRenewal = Callable[[bytes, bytes, bool], list[Replacement] | None]
 """Takes the running configuration, the desired one, and whether the worker's certificates are known.
 
-Returns the certificates to replace, or None if only a reload can apply the change.
+Returns the certificates to replace, or None if only a reload can apply the change. `lb.certificates.service`
+provides this function, because it owns the certificates.
 """
 
 
 class Renewal(Struct, frozen=True):
     """Replace certificates through the Runtime API, after which the worker runs `desired`."""
 
-    running: ParsedConfig
+    worker: WorkerIdentity
+    previous: ParsedConfig
     desired: ParsedConfig
     replacements: list[Replacement]
-    loaded: Loaded  # the worker, and the certificate files that it has before the renewal
-    files_digest: str  # of all certificate files that `desired` names
+    old_files_digest: str  # of the certificate files that the worker has loaded
+    new_files_digest: str  # of all certificate files that `desired` names
 
 
 class Renewer:
@@ -56,45 +60,61 @@ class Renewer:
         self._running = running
         self._files = files
         self._find = find
-        self._failed: WorkerIdentity | None = None  # the worker that needs a reload after a failed renewal
+        self._failed_worker: WorkerIdentity | None = None  # in which a renewal has failed
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> Renewal | None:
-        """Return the renewal that makes the worker of `table` run `desired`, or None if there is none."""
-        shown = await self._running.track_worker(table)
-        if shown is None or not shown.is_trusted:
-            return None  # only a reload makes the worker's configuration known
-        running = shown.config
-        if table.worker == self._failed or not may_be_renewal(running, desired):
-            return None
-        # Read before `_find` compares, so that a later change of the operator's files causes a reload.
-        files_digest = await self._files.digest(desired.content)
-        loaded = await self._files.loaded_with(table.worker, running.content)
-        if files_digest is None or loaded is None:
-            return None
-        are_certificates_known = not loaded.coming  # an interrupted renewal may have replaced any of them
-        found = await trio.to_thread.run_sync(
-            self._find, running.content, desired.content, are_certificates_known
+        """Return the renewal that makes the worker of `table` run `desired`, or None if it needs a reload."""
+        worker_config = await self._running.track_worker(table)
+        if worker_config is None or not worker_config.is_trusted:
+            return None  # the worker's configuration is unknown
+        if table.worker == self._failed_worker:
+            return None  # a reload must repair the last attempt
+        previous = worker_config.config
+        if not may_be_renewal(previous, desired):
+            return None  # the change is not just a new set of certificates
+        return await self._compare_certificates(table.worker, previous, desired)
+
+    async def _compare_certificates(
+        self, worker: WorkerIdentity, previous: ParsedConfig, desired: ParsedConfig
+    ) -> Renewal | None:
+        # This digest is read first. If a file changes during the later steps, the recorded digest is then
+        # outdated, which causes a reload.
+        new_files_digest = await self._files.digest(desired.content)
+        old_files = await self._files.loaded_with(worker, previous.content)
+        if new_files_digest is None:
+            return None  # `desired` has no certificates
+        if old_files is None:
+            return None  # an operator has changed a certificate file since the worker loaded it
+        # An interrupted renewal may have replaced any certificate.
+        are_certificates_known = not old_files.is_mid_renewal
+        replacements = await trio.to_thread.run_sync(
+            self._find, previous.content, desired.content, are_certificates_known
         )
-        return None if found is None else Renewal(running, desired, found, loaded, files_digest)
+        if replacements is None:
+            return None  # the Runtime API cannot apply this change of the certificates
+        return Renewal(worker, previous, desired, replacements, old_files.digest, new_files_digest)
 
     async def perform(self, renewal: Renewal) -> bool:
         """Carry out `renewal`, and return whether that worked. If not, the worker needs a reload."""
-        await self._record_start(renewal)
+        await self._begin(renewal)
         try:
             await replace_certificates(self._haproxy.sockets.admin, renewal.replacements)
-            await self._record_end(renewal)
+            await self._commit(renewal)
         except HAProxyError as error:
-            self._failed = renewal.loaded.worker
+            self._failed_worker = renewal.worker
             log.warning("cannot replace certificates by commands: reloading", extra={"reason": str(error)})
             return False
         return True
 
-    async def _record_start(self, renewal: Renewal) -> None:
-        await self._running.trust.begin_renewal(renewal.running.content, renewal.desired.content)
-        await self._files.record(renewal.loaded.worker, renewal.loaded.digest, coming=renewal.files_digest)
+    async def _begin(self, renewal: Renewal) -> None:
+        """Store the old state and the new state in both records."""
+        await self._running.trust.begin_renewal(renewal.previous.content, renewal.desired.content)
+        await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
 
-    async def _record_end(self, renewal: Renewal) -> None:
-        # A busy worker runs the command late. The configuration then stays *coming*, which is trusted too.
+    async def _commit(self, renewal: Renewal) -> None:
+        """Make the worker report the new configuration, and keep only the new state in both records."""
+        # `finish_update` sends a command. If that times out, the worker still runs the command later.
+        # `WorkerTrust` then keeps both states, and accepts either, so no reload is needed.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
-        await self._files.record(renewal.loaded.worker, renewal.files_digest)
+        await self._files.record(renewal.worker, renewal.new_files_digest)

@@ -1,10 +1,20 @@
-"""Knows which configuration the HAProxy worker runs. No other module keeps track of that.
+"""Finds out which configuration the HAProxy worker runs.
 
-Every configuration that gossip-lb writes contains its own digest, and the worker reports that digest. So this
-module looks the digest up among the recent configurations. A file that an operator has edited keeps its
-digest line, so the worker must also be *trusted* to run the whole file. `WorkerTrust` decides that.
+Every configuration that gossip-lb writes contains its own digest, and the worker reports that digest. An
+update without a reload ends with a command that sets the worker's new digest.
 
-The last configuration that worked is stored in ``.lb.good``, for a rollback and for the next start.
+This module looks the digest up among the recent configurations. A file that an operator has edited keeps
+its digest line, so the worker must also be *trusted* to run the whole file.
+
+`WorkerTrust` trusts a worker if gossip-lb has given it that file, or if the worker has started after the file
+was written. A worker is *broken* if a runtime update has failed halfway. Only a reload repairs it.
+
+A change of the configuration uses `RunningConfig` in this order:
+
+1. `read_table` queries the worker, and `verify` compares the result with the desired configuration.
+2. If they differ, `track_worker` finds the configuration from which an update without a reload would start.
+3. After the swap of haproxy.cfg, `remember` adds the new content to the recent configurations, in memory.
+4. Once the worker runs that content, `save_as_good` keeps it for a rollback and for the next start.
 """
 
 import logging
@@ -34,10 +44,10 @@ SHORT_DIGEST = 12
 class MismatchKind(Enum):
     """How a worker differs from a configuration."""
 
-    NO_RESPONSE = auto()
+    NO_RESPONSE = auto()  # the caller reports this kind or the next if `read_table` fails
     SLOW_RESPONSE = auto()  # the worker is alive, but too slow for a comparison
-    DIGEST = auto()
-    UNTRUSTED = auto()
+    DIGEST = auto()  # the worker reports another digest
+    UNTRUSTED = auto()  # the digest matches, but the worker is broken or may run an edited copy
     SERVERS = auto()  # the worker did run the configuration, and its servers have been changed since
 
 
@@ -61,13 +71,12 @@ class RunningConfig:
     A worker may run any recent version of haproxy.cfg, or ``.lb.good``.
 
     Attributes:
-        current: the last configuration that a worker was seen to run, or None if none is known yet.
-            `save_as_good` sets it, and `restore_current` takes it over from the previous run.
+        good: the last configuration that has worked, or None. ``.lb.good`` keeps it through a restart.
         trust: must be notified of each reload and runtime update.
     """
 
     def __init__(self, file: ConfigFile, haproxy: HAProxy, store: WorkerRecordStore) -> None:
-        self.current: ParsedConfig | None = None
+        self.good: ParsedConfig | None = None
         self.trust = WorkerTrust(file, haproxy, store)
         self._file = file
         self._haproxy = haproxy
@@ -76,7 +85,7 @@ class RunningConfig:
 
     async def parse(self, content: bytes, *known: ParsedConfig) -> ParsedConfig:
         """Return `content` parsed. Parsing is slow, so `known` and recent configurations are reused."""
-        for config in (*known, self.current, *self._recent):
+        for config in (*known, self.good, *self._recent):
             if config is not None and config.content == content:
                 return config
         return await trio.to_thread.run_sync(parse_config, content)
@@ -86,7 +95,7 @@ class RunningConfig:
         others = [each for each in self._recent if each.content != config.content]
         self._recent = [config, *others][:MAX_RECENT]
 
-    async def snapshot(self, desired: ParsedConfig, backends: Collection[str] | None = None) -> ServerTable:
+    async def read_table(self, desired: ParsedConfig, backends: Collection[str] | None = None) -> ServerTable:
         """Query the worker, for a comparison with `desired` or with any recent configuration.
 
         Only the servers of `backends` need to be current. With None, all servers are read.
@@ -97,7 +106,7 @@ class RunningConfig:
         runtime = self._haproxy.runtime
         if backends is None:
             await runtime.identity()  # notices a hung worker sooner, because the table has a long timeout
-        # The worker has its digest in an HAProxy variable, whose name may differ between configurations.
+        # A generated file has its digest in LB_DIGEST. An operator's own file uses another variable.
         variables = {config.digest_variable for config in (desired, *self._recent)}
         return await runtime.table(backends, sorted(variables))
 
@@ -106,62 +115,66 @@ class RunningConfig:
 
         If the worker's start time proves that it has loaded `config`, the worker becomes trusted.
         """
-        if config.digest is not None and not _shows(table, config):
-            shown = table.digest(config.digest_variable) or "none"
-            description = f"it shows digest {shown[:SHORT_DIGEST]} instead of {config.digest[:SHORT_DIGEST]}"
+        # A file that gossip-lb has never written to has no digest to compare.
+        if config.digest is not None and not _has_digest_of(table, config):
+            reported = table.digest(config.digest_variable) or "none"
+            description = (
+                f"it shows digest {reported[:SHORT_DIGEST]} instead of {config.digest[:SHORT_DIGEST]}"
+            )
             return Mismatch(MismatchKind.DIGEST, description)
         if self.trust.is_broken(table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "a change of its servers did not complete")
         if not await self.trust.establish(config.content, table.worker):
             return Mismatch(MismatchKind.UNTRUSTED, "haproxy was reloaded or started by another process")
-        difference = await self._haproxy.compare(config, table, await self.retired())
+        difference = await self._haproxy.compare(config, table, await self.retired_servers())
         return Mismatch(MismatchKind.SERVERS, difference) if difference else None
 
-    async def retired(self) -> frozenset[ServerName]:
+    async def retired_servers(self) -> frozenset[ServerName]:
         """Return the servers that the worker may still have, although its configuration lacks them."""
         return frozenset((await self._store.read()).retired)
 
     async def track_worker(self, table: ServerTable) -> WorkerConfig | None:
         """Find the configuration whose digest `table` has, keep it among the recent ones, and return it.
 
-        Return None if no recent configuration has that digest, or if only a reload can repair the worker.
+        As in `verify`, the worker may become trusted. An untrusted worker may run an edited copy of the
+        result. Return None if no configuration has that digest, or if the worker is broken.
         """
         if self.trust.is_broken(table.worker):
             return None
-        known = (*self._recent, await self.read_good())
-        # An operator's edit has the digest of the file that it began as, so there may be several.
-        shown = [config for config in known if config is not None and _shows(table, config)]
-        for config in shown:
+        matches = await self._find_by_digest(table)
+        for config in matches:
             if await self.trust.establish(config.content, table.worker):
                 self.remember(config)
                 return WorkerConfig(config, is_trusted=True)
-        if not shown:
+        if not matches:
             return None
-        self.remember(shown[0])
-        return WorkerConfig(shown[0], is_trusted=False)
+        self.remember(matches[0])
+        return WorkerConfig(matches[0], is_trusted=False)
+
+    async def _find_by_digest(self, table: ServerTable) -> list[ParsedConfig]:
+        """Return all configurations with the worker's digest. An edited copy shares its original's digest."""
+        known = (*self._recent, await self.read_good())  # after a restart, only that file is left
+        return [config for config in known if config is not None and _has_digest_of(table, config)]
 
     async def read_good(self) -> ParsedConfig | None:
-        """Return the stored configuration that a worker was last seen to run, even by a previous run."""
+        """Return the configuration in ``.lb.good``, or None if that file is missing or unreadable."""
         content = await trio.to_thread.run_sync(self._file.read_good)
         return await self.parse(content) if content else None
 
-    async def restore_current(self) -> None:
-        """At a start, assume that the worker runs the stored configuration, until a comparison says more."""
+    async def load_saved_good(self) -> None:
+        """Take over the good configuration of the previous run."""
         good = await self.read_good()
-        self.current = self.current or good  # another task may have set it during the read
+        self.good = self.good or good  # another task may have set it during the read
 
     async def save_as_good(self, config: ParsedConfig) -> None:
-        """Store the configuration that the worker runs, for a rollback and for the next start."""
-        self.current = config
-        # A haproxy.cfg with a password must not be readable by all users, but HAProxy must still read it.
-        # So its permissions can only be narrowed now, when a running HAProxy shows its user.
-        await trio.to_thread.run_sync(self._file.passwords.hide_in_target)
+        """Record that the worker runs `config` successfully."""
+        self.good = config
         try:
             await trio.to_thread.run_sync(self._file.save_good, config.content)
         except SwapError as error:
             log.warning("cannot save the last known good configuration", extra={"reason": str(error)})
 
 
-def _shows(table: ServerTable, config: ParsedConfig) -> bool:
+def _has_digest_of(table: ServerTable, config: ParsedConfig) -> bool:
     """Return whether the worker of `table` reports the digest of `config`."""
     return config.digest is not None and config.digest == table.digest(config.digest_variable)

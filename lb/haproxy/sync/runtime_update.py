@@ -90,7 +90,7 @@ class RuntimeUpdater:
                     # added.
                     backends = {name.backend for name in update.change.servers}
                     backends |= await self._admin_states.affected_backends()
-                    table = await self._running.snapshot(update.config, backends)
+                    table = await self._running.read_table(update.config, backends)
                     update = await self.plan(update.config, table) or update
                     await self._send(update, table)
                 await self._admin_states.delete_removed()
@@ -115,7 +115,7 @@ class RuntimeUpdater:
             await self._running.trust.begin_update(update.config.content)
         async with states.changing_servers(change, table):
             await runtime.change_servers(change, table)
-        removed = await self._running.retired()
+        removed = await self._running.retired_servers()
         if difference := await self._haproxy.describe_server_mismatch(update.config, (), removed):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
         await states.reconcile_locked(await runtime.table(()))

@@ -101,7 +101,7 @@ class SyncTarget:
     async def _compare_worker(
         self, desired: ParsedConfig, *, is_full: bool
     ) -> tuple[ServerTable, Mismatch | None]:
-        table = await self.running.snapshot(desired, None if is_full else ())
+        table = await self.running.read_table(desired, None if is_full else ())
         mismatch = await self.running.verify(desired, table)
         if not is_full and mismatch is not None and mismatch.kind is MismatchKind.SERVERS:
             return await self._compare_worker(desired, is_full=True)  # the difference may be gone by now

@@ -6,8 +6,12 @@ line. So a worker is *trusted* to run a configuration only in these cases:
 - gossip-lb reloaded HAProxy with that configuration, or updated the worker to it through the Runtime API.
 - The worker started after haproxy.cfg last changed, and haproxy.cfg has that content.
 
-The trusted worker is stored in ``.lb.worker``, so a restart of gossip-lb needs no reload. `WorkerRecord`
-explains the fields.
+The trusted worker is stored in ``.lb.worker``, so a restart of gossip-lb needs no reload. That record has two
+hashes, and the worker is trusted with either. Unlike the digest line, a hash changes with any edit.
+
+- `content` is the hash of the configuration that the worker runs.
+- `coming` is the hash of the configuration that is being applied without a reload. `begin_update` and
+  `begin_renewal` set it, and `finish_update` moves it to `content`.
 """
 
 import trio
@@ -29,7 +33,7 @@ class WorkerTrust:
         self._store = store
         self._broken: WorkerIdentity | None = None
 
-    def is_broken(self, worker: WorkerIdentity | None) -> bool:
+    def is_broken(self, worker: WorkerIdentity) -> bool:
         """Return whether a runtime update has failed in `worker`. Only a reload repairs that."""
         return worker == self._broken
 

@@ -61,9 +61,9 @@ async def test_a_server_returns_before_haproxy_cfg_is_written(site):
             target = applier._target
             target.admin_states.note_plan([], parse_config(both).addresses)
             config = parse_config(both)
-            update = await target.updater.plan(config, await target.running.snapshot(config, {"web"}))
+            update = await target.updater.plan(config, await target.running.read_table(config, {"web"}))
             assert await target.updater.perform(update)
-            assert B not in await target.running.retired()
+            assert B not in await target.running.retired_servers()
 
 
 async def test_a_server_that_is_no_longer_kept_is_deleted_without_a_reload_also_after_a_restart(site):

@@ -225,13 +225,13 @@ async def test_unusable_record_file_is_logged_and_does_not_affect_the_other(
 async def test_last_good_configuration_is_known_after_a_restart(running, restart, config):
     assert await running.read_good() is None
     await restart().save_as_good(config)
-    await running.restore_current()
-    assert running.current.content == config.content
+    await running.load_saved_good()
+    assert running.good.content == config.content
 
 
 async def test_last_good_configuration_is_known_although_it_cannot_be_saved(site, running, config, caplog):
     (site.directory / GOOD_NAME).mkdir()
     await running.save_as_good(config)
-    assert running.current is config
+    assert running.good is config
     assert "cannot save" in caplog.messages[-1]
     assert all(GOOD_NAME in record.reason for record in caplog.records)

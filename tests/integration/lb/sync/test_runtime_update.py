@@ -327,7 +327,7 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
 
             async def plan(content: bytes) -> ServerUpdate | None:
                 config = parse_config(content)
-                return await target.updater.plan(config, await target.running.snapshot(config))
+                return await target.updater.plan(config, await target.running.read_table(config))
 
             if not is_certain:
                 monkeypatch.setattr("lb.haproxy.sync.worker_record.START_MARGIN", 60.0)
