@@ -132,7 +132,7 @@ OBSERVATIONS = combinations(
     external_change=[None, *map(ExternalChange, ChangeKind)],
     mismatch=[None, MISMATCH],
     update=[None, UPDATE],
-    renewal=[None, Renewal(None, None, [], None, "new")],
+    renewal=[None, Renewal(None, None, None, [], "old", "new")],
     new_certificates=[None, "new"],
     old_workers=[0, SETTINGS.max_old_workers],
 )
