@@ -94,6 +94,7 @@ TYPICAL: Mapping[str, Values] = {
     "haproxy.sticky_cookie": ("SRV",),
     # The extremes of these settings' ranges would make the test's operations fail.
     "agent.ready_fd": (1,),
+    "agent.broadcast_timeout": ("20s", "1h"),  # a busy machine needs over 1 s for a broadcast
     "agent.reconnect_interval": ("1s", "1h"),
     "agent.user_event_size_limit": (100, 9216),
     "agent.query_size_limit": (200, 60_000),
