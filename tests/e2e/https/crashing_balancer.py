@@ -9,17 +9,17 @@ from lb.cli import run
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.sync.change_detector import ChangeDetector
 from lb.haproxy.sync.renewal import Renewer
-from lb.haproxy.sync.running_config import RunningConfig
+from lb.haproxy.sync.worker_trust import WorkerTrust
 
 TRIGGER = Path("crash-after")
 STEPS = {
     "swap": (ChangeDetector, "swap", ""),
-    "record of the configuration": (RunningConfig, "begin_renewal", ""),
+    "record of the configuration": (WorkerTrust, "begin_renewal", ""),
     "record of the files": (CommandSocket, "ask", "show ssl crt-list"),
     "set": (CommandSocket, "ask", "set ssl cert"),
     "commit": (CommandSocket, "ask", "commit ssl cert"),
     "digest": (CommandSocket, "ask", "set var proc.LB_DIGEST"),
-    "final record of the configuration": (RunningConfig, "finish_update", ""),
+    "final record of the configuration": (WorkerTrust, "finish_update", ""),
     "final record of the files": (Renewer, "perform", ""),
 }
 """For each step: the method with which the step ends, and a text in that method's arguments."""
