@@ -98,7 +98,6 @@ def test_other_lines_leave_the_listener_in_place(lines):
 @pytest.mark.parametrize(
     ("line", "added"),
     [
-        ("no option abortonclose", "abortonclose\n    # The PROXY"),
         *((f"default-server {option} 9", "mark-down") for option in ("inter", "downinter", "fall", "rise")),
         ("http-request disable-l7-retry", "lb_untried"),
         ("acl idempotent method GET", "lb_untried"),
@@ -114,6 +113,13 @@ def test_other_lines_leave_the_listener_in_place(lines):
 def test_choice_of_the_operator_is_not_overridden(line, added):
     assert added.encode() in with_lines().render(plan("a"))
     assert added.encode() not in with_lines(line).render(plan("a"))
+
+
+def test_backend_that_turns_abortonclose_off_does_not_get_that_option():
+    def count_options(renderer):
+        return renderer.render(plan("a")).splitlines().count(b"    option abortonclose")
+
+    assert count_options(with_lines("no option abortonclose")) == count_options(with_lines()) - 1
 
 
 @pytest.mark.parametrize(
