@@ -156,7 +156,7 @@ class ConfigApplier:
     @property
     def running(self) -> ParsedConfig | None:
         """The last configuration that HAProxy was seen to run, or None if none is known yet."""
-        return self._target.running.good
+        return self._target.running.known.good
 
     @property
     def rejected(self) -> RejectedConfig | None:
@@ -251,7 +251,9 @@ class ConfigApplier:
     async def run(self) -> None:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
-        await target.running.load_saved_good()  # during a freeze, no round tells which configuration runs
+        await (
+            target.running.known.load_saved_good()
+        )  # during a freeze, no round tells which configuration runs
         monitor = WorkerMonitor(
             target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )
@@ -431,9 +433,9 @@ class ConfigApplier:
     async def _roll_back(self, this_round: _Round) -> float:
         self._state = replace(self._state, needs_rollback=False)
         target = self._target
-        good = await target.running.read_good()
+        good = await target.running.known.read_good_file()
         if good is None and this_round.previous_file is not None:
-            good = await target.running.parse(this_round.previous_file)
+            good = await target.running.known.parse(this_round.previous_file)
         if good is None or good.content == this_round.desired.content:
             log.error("nothing to roll back to", extra={"event": "lb.alarm"})
             return self._settings.reconcile_interval
@@ -469,7 +471,9 @@ class ConfigApplier:
         )
         await self._target.admin_states.cancel_removals(desired.config)
         if this_round.reason is not None:
-            before = previous.config if previous else await running.parse(this_round.previous_file or b"")
+            before = (
+                previous.config if previous else await running.known.parse(this_round.previous_file or b"")
+            )
             size = len(before.addresses) + len(desired.config.addresses)
             _log_applied(this_round, history_id, await offload(size, _count_changes, before, desired.config))
         return self._settings.reconcile_interval
@@ -518,13 +522,13 @@ class ConfigApplier:
 
     async def _swap(self, config: ParsedConfig) -> None:
         self.swaps += await self._target.changes.swap(config.content)
-        self._target.running.remember(config)
+        self._target.running.known.remember(config)
 
     async def _save(self, config: ParsedConfig, reason: str, *, is_new: bool) -> int:
         # A haproxy.cfg with a password must not be readable by all users, but HAProxy must still read it.
         # So its permissions can only be narrowed now, when a running HAProxy shows its user.
         await trio.to_thread.run_sync(self._target.file.passwords.hide_in_target)
-        await self._target.running.save_as_good(config)
+        await self._target.running.known.save_as_good(config)
         return await self._on_applied(config, reason, is_new)
 
     def _reject(self, desired: DesiredConfig, reason: str, cause: Exception) -> float:

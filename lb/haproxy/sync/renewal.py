@@ -64,7 +64,7 @@ class Renewer:
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> Renewal | None:
         """Return the renewal that makes the worker of `table` run `desired`, or None if it needs a reload."""
-        worker_config = await self._running.track_worker(table)
+        worker_config = await self._running.track_config(table)
         if worker_config is None or not worker_config.is_trusted:
             return None  # the worker's configuration is unknown
         if table.worker == self._failed_worker:

@@ -63,7 +63,7 @@ class RuntimeUpdater:
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
         """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
-        identified = await self._running.track_worker(table)
+        identified = await self._running.track_config(table)
         if identified is None:
             return None
         running, is_trusted = identified

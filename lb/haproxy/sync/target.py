@@ -58,7 +58,7 @@ class SyncTarget:
         """
         file, change = await self.changes.inspect_file(desired.content)
         if expected := self.changes.expected:
-            self.running.remember(await self.running.parse(expected, desired))
+            self.running.known.remember(await self.running.known.parse(expected, desired))
         await self.certificates.follow(desired.content)
         is_written = file == desired.content
         update, renewal, new_certificates = None, None, None
@@ -136,7 +136,7 @@ class SyncTarget:
             # Read before the reload, so that a renewal during the reload causes another reload.
             certificates = await self.certificates.digest(content)
             async with self.admin_states.reloading() as states:
-                previous = await self.running.read_good()
+                previous = await self.running.known.read_good_file()
                 result = await self.haproxy.load_config(config, previous, states, must_reload=must_reload)
                 worker = await self.haproxy.identity()
                 is_unchanged = await trio.to_thread.run_sync(self.file.read) == content

@@ -180,7 +180,7 @@ async def test_worker_in_which_an_update_failed_is_not_trusted_until_a_reload(
         assert caplog.messages.count("cannot change servers by commands: reloading") == 1
         assert rounds.target.file.read_good() == old
         observed = await rounds.target.observe(parse_config(old), SETTINGS)
-        assert (observed.mismatch.kind, observed.update) == (MismatchKind.UNTRUSTED, None)
+        assert (observed.mismatch.kind, observed.update) == (MismatchKind.BROKEN, None)
         rounds.applier.reconfigure(SETTINGS)
         await rounds.run()
         await rounds.assert_in_effect(new)

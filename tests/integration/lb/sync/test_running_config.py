@@ -12,8 +12,9 @@ from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.process.validate import Validator
+from lb.haproxy.sync.known_configs import MAX_RECENT
 from lb.haproxy.sync.record_store import WorkerRecordStore
-from lb.haproxy.sync.running_config import MAX_RECENT, MismatchKind, RunningConfig
+from lb.haproxy.sync.running_config import MismatchKind, RunningConfig
 from lb.haproxy.sync.worker_record import (
     MANUAL_NAME,
     RECORD_NAME,
@@ -67,18 +68,18 @@ def table_with_digest(config, worker=WORKER):
 
 
 async def test_digest_alone_identifies_the_newest_matching_file_without_trust(running, config, edited):
-    running.remember(config)
-    running.remember(edited)
-    found, is_trusted = await running.track_worker(table_with_digest(config))
+    running.known.remember(config)
+    running.known.remember(edited)
+    found, is_trusted = await running.track_config(table_with_digest(config))
     assert found == edited
     assert not is_trusted
 
 
 async def test_recorded_start_identifies_the_file_that_the_worker_has_loaded(running, config, edited):
-    running.remember(config)
-    running.remember(edited)
+    running.known.remember(config)
+    running.known.remember(edited)
     await running.trust.record_start(WORKER, config.content)
-    found, is_trusted = await running.track_worker(table_with_digest(config))
+    found, is_trusted = await running.track_config(table_with_digest(config))
     assert found == config
     assert is_trusted
 
@@ -103,11 +104,11 @@ async def test_trust_covers_no_other_worker(running, config):
 
 async def test_failed_update_ends_the_trust(running, config):
     await running.trust.record_start(WORKER, config.content)
-    running.remember(config)
+    running.known.remember(config)
     running.trust.mark_broken(WORKER)
     mismatch = await running.verify(config, table_with_digest(config))
     assert "did not complete" in mismatch.description
-    assert await running.track_worker(table_with_digest(config)) is None
+    assert await running.track_config(table_with_digest(config)) is None
     assert not await running.trust.establish(config.content, WORKER)
 
 
@@ -179,16 +180,16 @@ async def test_trusted_worker_that_lacks_a_server_differs_in_its_servers(site, r
 async def test_newer_files_displace_the_oldest_file_but_not_the_workers(site, running, config, is_trusted):
     if is_trusted:
         await running.trust.record_start(WORKER, config.content)
-    running.remember(config)
+    running.known.remember(config)
     newer_files = [parse_config(site.content({"a": port})) for port in range(1, MAX_RECENT + 1)]
     for newer in newer_files:
-        running.remember(newer)
-        assert await running.track_worker(table_with_digest(config)) == (config, is_trusted)
+        running.known.remember(newer)
+        assert await running.track_config(table_with_digest(config)) == (config, is_trusted)
 
     displaced, kept = newer_files[:2]
-    assert await running.track_worker(table_with_digest(displaced)) is None
-    assert await running.track_worker(table_with_digest(kept)) == (kept, False)
-    assert await running.parse(config.content) is config
+    assert await running.track_config(table_with_digest(displaced)) is None
+    assert await running.track_config(table_with_digest(kept)) == (kept, False)
+    assert await running.known.parse(config.content) is config
 
 
 # --- the files on disk
@@ -223,15 +224,15 @@ async def test_unusable_record_file_is_logged_and_does_not_affect_the_other(
 
 
 async def test_last_good_configuration_is_known_after_a_restart(running, restart, config):
-    assert await running.read_good() is None
-    await restart().save_as_good(config)
-    await running.load_saved_good()
-    assert running.good.content == config.content
+    assert await running.known.read_good_file() is None
+    await restart().known.save_as_good(config)
+    await running.known.load_saved_good()
+    assert running.known.good.content == config.content
 
 
 async def test_last_good_configuration_is_known_although_it_cannot_be_saved(site, running, config, caplog):
     (site.directory / GOOD_NAME).mkdir()
-    await running.save_as_good(config)
-    assert running.good is config
+    await running.known.save_as_good(config)
+    assert running.known.good is config
     assert "cannot save" in caplog.messages[-1]
     assert all(GOOD_NAME in record.reason for record in caplog.records)

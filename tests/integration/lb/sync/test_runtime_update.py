@@ -343,7 +343,7 @@ async def test_a_server_that_returns_serves_even_if_it_was_deleted_a_moment_ago(
             assert leaving.is_trusted is is_certain
             assert await target.updater.perform(leaving)
             if is_certain:
-                await target.running.save_as_good(parse_config(one))
+                await target.running.known.save_as_good(parse_config(one))
             assert await names(site) == {"slow", "b"}
             returning = await plan(both)
             assert returning is not None
