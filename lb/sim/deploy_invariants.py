@@ -30,7 +30,7 @@ MAX_START_DELAY = 12.0
 
 NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
 """The risks with which a deploy goes on without a load balancer's permission."""
-_NEW_REQUESTS = NO_CONTACT | {Risk.LAST_SERVER}
+_EXCUSES_FOR_NEW_REQUEST = NO_CONTACT | {Risk.LAST_SERVER}
 """The risks that excuse a new request during the command. Every risk excuses a request in flight."""
 
 
@@ -50,7 +50,7 @@ class DeployCheck:
             is_changing = deploy.is_command_running and deploy.host_name == server.member
             if not is_changing or self._is_superseded(deploy):
                 continue
-            if not deploy.announced_risks(balancer) & _NEW_REQUESTS:
+            if deploy.announced_risks(balancer).isdisjoint(_EXCUSES_FOR_NEW_REQUEST):
                 self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
 
     def _is_superseded(self, deploy: SimulatedDeploy) -> bool:
@@ -89,6 +89,7 @@ class DeployCheck:
         host = self._site.cluster.hosts[deploy.host_name]
         address = host.address.host, int(host.tags.get("port", BACKEND["port"]))
         for name, balancer in self._balancers.items():
+            # `NO_CONTACT` would excuse too much, because an absent load balancer may have returned since.
             if name in outcome.absent_balancers or Risk.NO_BALANCER_KNOWN in deploy.announced_risks(name):
                 continue
             is_fresh = balancer.haproxy.passed_check_at.get(address, 0.0) >= deploy.command_ended_at

@@ -34,6 +34,8 @@ log = logging.getLogger("lb")
 FindRenewal = Callable[[bytes, bytes, bool], list[Replacement] | None]
 """Takes the running configuration, the desired one, and whether the worker's certificates are known.
 
+After an interrupted renewal, the worker's certificates are unknown, so all of them must be replaced.
+
 Returns the certificates to replace, or None if only a reload can apply the change. `lb.certificates.service`
 provides this function, because it owns the certificates.
 """
@@ -112,9 +114,10 @@ class Renewer:
         await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
 
     async def _commit(self, renewal: Renewal) -> None:
-        """Make the worker report the new configuration, and keep only the new state in both records."""
-        # `finish_update` sends a command. If that times out, the worker still runs the command later.
-        # `WorkerTrust` then keeps both states, and accepts either, so no reload is needed.
+        """Make the worker report the new configuration, and record that the renewal has finished."""
+        # `finish_update` sets the worker's digest. After a timeout, a slow worker still sets it later.
+        # `WorkerTrust` then keeps both configurations, and accepts either, so no reload is needed.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
+        # The certificates are already replaced, so their record is final even after that timeout.
         await self._files.record(renewal.worker, renewal.new_files_digest)
