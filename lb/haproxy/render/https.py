@@ -244,7 +244,7 @@ def forwarding_rules(
         yield f"http-request del-header X-Forwarded-For{condition}"
         yield f"http-request del-header X-Forwarded-Proto{condition}"
     if not has_forwardfor:
-        # `option forwardfor` would add a second header line, and some applications read only one line.
+        yield "# The forwardfor option would add a second header line, which some applications ignore."
         has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
         yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
         yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"

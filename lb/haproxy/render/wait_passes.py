@@ -43,7 +43,7 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
-    yield "# Without a maxqueue, connslots would report no number."
+    yield "# Without a maxqueue, connslots would report no number. non-stick keeps it out of stick tables."
     yield _backup_server(proxy, listener.socket)
     yield "# A request will wait if only the backup server is usable. nbsrv is the cheaper test."
     yield from _request_rules(proxy, listener)
@@ -143,7 +143,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     first pass stops tracking the ID.
     """
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
-    yield "# The server named by a sticky_cookie, if any, follows the comma. The script removes the header."
+    yield "# The script removes this header, ID,SERVER. SERVER is empty unless the backend is sticky."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 
