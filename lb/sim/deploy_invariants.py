@@ -1,7 +1,10 @@
 """The invariants of ``gossip deploy``, checked against what really happens on a simulated site.
 
-A deploy may break `NO_REQUEST` or `FRESH_CHECK` only if a warning has announced that `Risk`. Each warning
-excuses only the load balancers that it names.
+A deploy's warning announces a `Risk` for the load balancers that it names. These violations are excused:
+
+- A new request during the command: by `NO_CONTACT` or `Risk.LAST_SERVER`, or if the deploy is superseded.
+- A request in flight when the command starts: by any risk.
+- A missing health check: by `Risk.NO_BALANCER_KNOWN`, or if the load balancer is absent at the deploy's exit.
 
 `rollout_invariants` and `recovery_invariant` have the invariants that concern several hosts.
 """
@@ -31,7 +34,6 @@ MAX_START_DELAY = 12.0
 NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
 """The risks with which a deploy goes on without a load balancer's permission."""
 _EXCUSES_FOR_NEW_REQUEST = NO_CONTACT | {Risk.LAST_SERVER}
-"""The risks that excuse a new request during the command. Every risk excuses a request in flight."""
 
 
 class DeployCheck:
@@ -44,7 +46,7 @@ class DeployCheck:
         self._balancers = balancers
         self._deploys = deploys
 
-    def note_request(self, balancer: str, server: Server) -> None:
+    def check_request(self, balancer: str, server: Server) -> None:
         """Check a request that `balancer` sends to `server` now."""
         for deploy in self._deploys:
             is_changing = deploy.is_command_running and deploy.host_name == server.member
@@ -66,7 +68,7 @@ class DeployCheck:
         )
         return any(each.command_started_at is not None for each in later)
 
-    def note_command(self, deploy: SimulatedDeploy) -> None:
+    def check_command(self, deploy: SimulatedDeploy) -> None:
         """Check the site at the moment when the command of `deploy` starts."""
         self._expect_no_requests(deploy)
         self._expect_no_later_command(deploy)
@@ -82,7 +84,7 @@ class DeployCheck:
             if has_run and other.started_at > deploy.started_at + MAX_START_DELAY:
                 self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
 
-    def note_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
+    def check_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
         """Check that a successful `deploy` has waited for a health check of its new release."""
         if outcome.exit_code:
             return

@@ -166,9 +166,9 @@ class Deploys:
 
         self._start(name, arguments).on_exit.append(start_next)
 
-    def _note_command(self, deploy: SimulatedDeploy) -> None:
-        self.check.note_command(deploy)
-        self._rollout.note_command(deploy)
+    def _check_command(self, deploy: SimulatedDeploy) -> None:
+        self.check.check_command(deploy)
+        self._rollout.check_command(deploy)
 
     def _start(self, name: str, arguments: Sequence[str]) -> SimulatedDeploy:
         behaviour, duration, startup_time, *flags = arguments
@@ -183,8 +183,8 @@ class Deploys:
             soak=SOAK_TIME if "soak" in flags else 0.0,
         )
         deploy = SimulatedDeploy(self._site, name, run_deploy, options, command)
-        deploy.on_command = partial(self._note_command, deploy)
-        deploy.on_exit.append(partial(self.check.note_exit, deploy))
+        deploy.on_command = partial(self._check_command, deploy)
+        deploy.on_exit.append(partial(self.check.check_exit, deploy))
         self.started_so_far.append(deploy)
         self._site.servers.deployed.add(name)
         deploy.resume()

@@ -57,7 +57,7 @@ class RolloutCheck:
         # This test runs once per tick, but the load balancer may give up at any time before the next tick.
         return balancer_time + TICK >= member.changed_at + ABSENT_TIME
 
-    def note_command(self, deploy: SimulatedDeploy) -> None:
+    def check_command(self, deploy: SimulatedDeploy) -> None:
         """Check how many commands are running in the backend of `deploy`, whose command starts now."""
         hosts = self._site.cluster.hosts
         pool = hosts[deploy.host_name].tags.get(POOL)

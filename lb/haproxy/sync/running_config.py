@@ -56,7 +56,10 @@ class Mismatch(Struct, frozen=True):
 
 
 class WorkerConfig(NamedTuple):
-    """The configuration whose digest a worker reports, and whether the worker is trusted to run it."""
+    """The configuration whose digest a worker reports, and whether the worker is trusted to run it.
+
+    An untrusted worker needs a reload. Until then, `config` is good enough to update that worker's servers.
+    """
 
     config: ParsedConfig
     is_trusted: bool
@@ -119,7 +122,8 @@ class RunningConfig:
     async def track_config(self, table: ServerTable) -> WorkerConfig | None:
         """Find the configuration that the worker of `table` runs, and keep it among the recent ones.
 
-        Return None if the worker is broken, or if no known configuration has its digest.
+        As in `verify`, the worker may become trusted. Return None if the worker is broken, or if no known
+        configuration has its digest. So the first change of a file without a digest needs a reload.
         """
         if self.trust.is_broken(table.worker):
             return None
