@@ -251,9 +251,8 @@ class ConfigApplier:
     async def run(self) -> None:
         """Apply configurations until cancelled. A reload or a runtime update in progress is completed."""
         target = self._target
-        await (
-            target.running.known.load_saved_good()
-        )  # during a freeze, no round tells which configuration runs
+        # During a freeze, no round tells which configuration runs.
+        await target.running.known.load_saved_good()
         monitor = WorkerMonitor(
             target.haproxy, target.admin_states, self._start_round, lambda: not self._round_status.problem
         )
