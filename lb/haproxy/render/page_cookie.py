@@ -30,6 +30,7 @@ def page_rules(cookie: str) -> Iterator[str]:
     marker = f"{cookie}.loading"
     is_page, is_balanced = "{ var(txn.lb_page) -m found }", "{ var(txn.lb_page_balanced) -m found }"
     yield "# page_cookie: pages are balanced, and other requests go to the server of the client's last page."
+    yield "# So during a deploy, a page and its files come from the same release."
     yield "http-request set-var(txn.lb_page) int(1) if { req.fhdr(accept) -i -m sub text/html }"
     yield "# An iframe, or a page that arrives while the last page is still loading, follows the cookie too."
     # An iframe can also load after the marker has expired. Browsers identify iframes only over HTTPS.

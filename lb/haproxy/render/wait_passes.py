@@ -56,7 +56,8 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
-        yield "# The script sets lb_no_server at 1,000 waiting requests or half a maxconn, or at a timeout."
+        yield "# At the global maxconn, this action sets lb_no_server, even for a request with a cookie."
+        yield "# lb:wait sets that variable at 1,000 waiting requests or half a maxconn, or at a timeout."
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
     yield NO_SERVER_RULE
@@ -116,7 +117,7 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
         return
     yield "# A cookie can still reach a draining server. This ACL says that the request cannot: either the"
     yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or the"
-    yield "# request has no page cookie (+ stands for none)."
+    yield "# request has no page cookie (+ stands for none). A draining server without a maxconn gives -1."
     acl = wait_for_server.NOT_STICKY_ACL
     yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
@@ -143,7 +144,8 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     first pass stops tracking the ID.
     """
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
-    yield "# The script removes this header, ID,SERVER. SERVER is empty unless the backend is sticky."
+    yield "# The script removes this header, ID,SERVER. SERVER carries the cookie of a `cookie` line, if any,"
+    yield "# to the second pass."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

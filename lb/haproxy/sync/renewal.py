@@ -94,7 +94,14 @@ class Renewer:
         )
         if replacements is None:
             return None  # the Runtime API cannot apply this change of the certificates
-        return Renewal(worker, previous, desired, replacements, old_files.digest, new_files_digest)
+        return Renewal(
+            worker=worker,
+            previous=previous,
+            desired=desired,
+            replacements=replacements,
+            old_files_digest=old_files.digest,
+            new_files_digest=new_files_digest,
+        )
 
     async def perform(self, renewal: Renewal) -> bool:
         """Carry out `renewal`, and return whether that worked. If not, the worker needs a reload."""
@@ -110,6 +117,7 @@ class Renewer:
 
     async def _begin(self, renewal: Renewal) -> None:
         """Store the old state and the new state in both records."""
+        # A crash between these writes is harmless, because no certificate has been replaced yet.
         await self._running.trust.begin_renewal(renewal.previous.content, renewal.desired.content)
         await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
 
