@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -141,7 +141,8 @@ class _SiteProcess:
         try:
             await asyncio.wait_for(self._process.wait(), SETTLE_TIME)
         except TimeoutError:
-            self._process.kill()
+            with suppress(ProcessLookupError):  # the site may exit just as the timeout expires
+                self._process.kill()
             await self._process.wait()
 
 
