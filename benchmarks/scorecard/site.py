@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 import msgspec
 
 from benchmarks.scorecard.figures import Card, Step
-from benchmarks.scorecard.steps import REPLICAS, run_step
+from benchmarks.scorecard.steps import REPLICAS, build_releases, run_step
 from tests.e2e.containers.build import PREFIX
 from tests.e2e.containers.engine import BUILD_TIMEOUT, ComposeSite, Images, install_compose_v2, run
 from tests.e2e.containers.readme_site import Shop, build_django, write_django_shop
@@ -42,6 +42,7 @@ class Site:
             write_django_shop(folder, self._django, self._clone)
             shop = Shop(project, self._images, folder, self._clone)
             shop.start(REPLICAS)
+            build_releases(shop)
             card = load_card(results, self._name)
             for step in steps:
                 card[step] = run_step(shop, step)

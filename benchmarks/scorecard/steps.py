@@ -14,6 +14,7 @@ from benchmarks.scorecard.websocket import open_websocket
 from tests.e2e.containers.engine import EngineError, docker
 from tests.e2e.containers.readme_site import Shop
 
+RELEASES = "1", "2", "bad-basket"
 REPLICAS = 3
 MAX_QUIET_KILLS = 3
 NOTICEABLE_STALL = 2.0
@@ -46,14 +47,16 @@ def _image(shop: Shop) -> str:
     return f"{shop.site.name}-web"
 
 
-def _use_release(shop: Shop, release: str) -> None:
-    """Give new containers `release`. Each release is built once, because even a cached build is slow."""
-    built = f"{_image(shop)}-{release}"
-    if docker("images", "-q", built):
-        docker("tag", built, _image(shop))
-    else:
+def build_releases(shop: Shop) -> None:
+    """Build an image for each release. A build between steps would slow down the other site's step."""
+    for release in RELEASES:
         shop.build(release)
-        docker("tag", _image(shop), built)
+        docker("tag", _image(shop), f"{_image(shop)}-{release}")
+
+
+def _use_release(shop: Shop, release: str) -> None:
+    """Give new containers `release`."""
+    docker("tag", f"{_image(shop)}-{release}", _image(shop))
 
 
 def _up(shop: Shop, replicas: int) -> None:
