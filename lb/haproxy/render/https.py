@@ -248,6 +248,8 @@ def forwarding_rules(
         has_one_line = "{ req.fhdr_cnt(x-forwarded-for) eq 1 }"
         yield f"http-request replace-header X-Forwarded-For (.*) '\\1, %[src]' if {has_one_line}"
         yield f"http-request add-header X-Forwarded-For %[src] unless {has_one_line}"
+    if not is_edge:
+        yield "# Without HTTPS settings, a proxy in front may terminate TLS. So any peer's scheme is kept."
     action, scheme = ("add", "http") if is_plain else ("set", "%[ssl_fc,iif(https,http)]")
     yield f"http-request {action}-header X-Forwarded-Proto {scheme} {UNLESS_PROTO_IS_SENT}"
 

@@ -30,9 +30,9 @@ def page_rules(cookie: str) -> Iterator[str]:
     marker = f"{cookie}.loading"
     is_page, is_balanced = "{ var(txn.lb_page) -m found }", "{ var(txn.lb_page_balanced) -m found }"
     yield "# page_cookie: pages are balanced, and other requests go to the server of the client's last page."
-    yield "# So during a deploy, a page and its files come from the same release."
+    yield f"# So during a deploy, a page and its files of the next {COOKIE_SECONDS} s share a release."
     yield "http-request set-var(txn.lb_page) int(1) if { req.fhdr(accept) -i -m sub text/html }"
-    yield "# An iframe, or a page that arrives while the last page is still loading, follows the cookie too."
+    yield f"# An iframe, or a page within {LOADING_SECONDS} s of a balanced page, follows the cookie too."
     # An iframe can also load after the marker has expired. Browsers identify iframes only over HTTPS.
     is_loading, is_iframe = f"{{ req.cook({marker}) -m found }}", "{ req.hdr(sec-fetch-dest) iframe }"
     yield f"http-request set-var(txn.lb_page_balanced) int(1) if {is_page} !{is_loading} !{is_iframe}"

@@ -70,8 +70,8 @@ def limits_rule(frontends: Iterable[Proxy]) -> str:
 def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[str]:
     """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
     if can_second_pass_retry(proxy, listener):
-        yield "# Only one pass may retry. The script sets lb_untried if the first pass has tried no real"
-        yield "# server, and then the second pass retries. Otherwise, the first pass is already retrying."
+        yield "# Only one pass may resend a request. The script sets lb_untried if the first pass has tried"
+        yield "# no real server, and then the second pass may. Otherwise, the first pass is already retrying."
         yield f"http-request disable-l7-retry if {is_backend} {_WAS_RETRIED}"
     else:
         yield "# Only the first pass retries, because the second pass would skip your own rules."

@@ -38,8 +38,9 @@ _NEEDS_NO_SERVER = re.compile(
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
-    yield f"# wait_for_server: while no server is UP, a backup server takes requests to {WAIT_NAME}."
+    yield "# wait_for_server: a request waits for a server, but only while its client is connected."
     yield from abort_option(proxy)
+    yield f"# While no server is UP, this backup server takes requests to {WAIT_NAME}."
     yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
@@ -56,18 +57,19 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
-        yield "# At the global maxconn, this action sets lb_no_server, even for a request with a cookie."
-        yield "# lb:wait sets that variable at 1,000 waiting requests or half a maxconn, or at a timeout."
+        yield "# At the global maxconn, lb:wait accepts no connection, so it could not even reject a request."
+        yield "# This action then sets lb_no_server, without checking where a cookie would lead."
         yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
+    yield "# lb:wait sets lb_no_server for a second pass at a timeout, 1,000 requests or half a maxconn."
     yield NO_SERVER_RULE
     yield from wait_cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
     if can_second_pass_retry(proxy, listener):
-        yield "# If a request waits at once, only its second pass retries, so attempts do not multiply."
+        yield "# If a request waits at once, only its second pass resends it, so attempts do not multiply."
         yield f"http-request disable-l7-retry if {_WILL_WAIT}"
     yield from _remove_first_forwardfor(proxy)
-    yield "# A second pass needs the rules above to wait again. Later rules, such as yours, run only once."
+    yield "# A second pass needs the rules above to wait again. Later http-request rules run only once."
     yield f"http-request allow if {_SECOND_PASS}"
 
 

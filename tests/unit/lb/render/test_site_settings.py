@@ -265,7 +265,7 @@ def test_hsts_is_sent_without_a_redirect(subdomains, policy):
 
 
 def test_the_operators_own_forwardfor_is_not_repeated():
-    [rule] = forwarding_rules((), is_edge=False, has_forwardfor=True)
+    _comment, rule = forwarding_rules((), is_edge=False, has_forwardfor=True)
     assert "X-Forwarded-Proto" in rule
 
 
