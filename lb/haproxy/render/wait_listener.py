@@ -20,6 +20,7 @@ SHARED_LINES = (
     "# An old worker releases its requests after a reload. They return in that way to the new worker.",
     "mode http",
     "# The first pass enforces the timeouts, so these have HAProxy's maximum.",
+    "# Only the client timeout has an effect, because this listener has no server of its own.",
     *(f"timeout {name} 24d" for name in ("client", "connect", "server")),
     "option abortonclose",
     "# The IDs of the waiting requests whose clients are still connected.",
@@ -53,6 +54,7 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# Each backend has a local socket with its name. The script holds a request until a server is UP"
     yield "# or the milliseconds have passed. Waiting requests may fill half of each maxconn, so lb_frontends"
     yield "# lists /NAME=MAXCONN for each frontend that has its own limit, or is only a slash."
+    yield "# The backlog takes a burst of requests, but is too short to use up the global maxconn."
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
