@@ -1,10 +1,10 @@
 """The invariants of ``gossip deploy``, checked against what really happens on a simulated site.
 
-A deploy's warning announces a `Risk` for the load balancers that it names. These violations are excused:
+A deploy drains its host at every load balancer, runs the operator's *command*, and waits for a health check.
+If the deploy must go on without a drain, it warns. Such a warning announces a `Risk` for the load balancers
+that it names, and excuses some violations. Each check's docstring says which.
 
-- A new request during the command: by `NO_CONTACT` or `Risk.LAST_SERVER`, or if the deploy is superseded.
-- A request in flight when the command starts: by any risk.
-- A missing health check: by `Risk.NO_BALANCER_KNOWN`, or if the load balancer is absent at the deploy's exit.
+A load balancer is *absent* while it has failed or left, and the deploy has stopped waiting for it.
 
 `rollout_invariants` and `recovery_invariant` have the invariants that concern several hosts.
 """
@@ -29,11 +29,11 @@ FRESH_CHECK = (
 NO_DEADLOCK = "every deploy ends, and succeeds in a healthy cluster"
 LATER_WINS = "on one host, no command starts after the command of a later deploy"
 MAX_START_DELAY = 12.0
-"""Seconds that a deploy may need to announce itself. Deploys that start closer together have no order."""
+"""Seconds that a deploy may need to publish its hold. Deploys that start closer together have no order."""
 
 NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
-"""The risks with which a deploy goes on without a load balancer's permission."""
-_EXCUSES_FOR_NEW_REQUEST = NO_CONTACT | {Risk.LAST_SERVER}
+"""The risks with which a deploy goes on although a load balancer has not confirmed the drain."""
+_EXCUSES_FOR_NEW_REQUEST = NO_CONTACT | {Risk.LAST_SERVER}  # a backend's last server is not drained
 
 
 class DeployCheck:
@@ -47,7 +47,10 @@ class DeployCheck:
         self._deploys = deploys
 
     def check_request(self, balancer: str, server: Server) -> None:
-        """Check a request that `balancer` sends to `server` now."""
+        """Fail if `balancer` sends a new request to `server` while a deploy's command runs on that host.
+
+        A deploy is excused if it has warned of no contact or of a last server, or if it is superseded.
+        """
         for deploy in self._deploys:
             is_changing = deploy.is_command_running and deploy.host_name == server.member
             if not is_changing or self._is_superseded(deploy):
@@ -56,17 +59,17 @@ class DeployCheck:
                 self._fail(NO_REQUEST, f"{balancer} sent a request during the command of {deploy}")
 
     def _is_superseded(self, deploy: SimulatedDeploy) -> bool:
-        """Return whether `deploy` has ended, and a later deploy on its host has started a command.
+        """Return whether a deploy that began after the end of `deploy` has started a command on that host.
 
-        A killed deploy leaves its command running. The later deploy may rightly return the host to
-        rotation meanwhile. While a deploy runs, its `ended_at` is infinite.
+        A killed deploy leaves its command running. Its successor may rightly return the host to rotation
+        meanwhile. While a deploy runs, its `ended_at` is infinite, so it has no successor.
         """
-        later = (
+        successors = (
             each
             for each in self._deploys
             if each.host_name == deploy.host_name and each.started_at >= deploy.ended_at
         )
-        return any(each.command_started_at is not None for each in later)
+        return any(each.command_started_at is not None for each in successors)
 
     def check_command(self, deploy: SimulatedDeploy) -> None:
         """Check the site at the moment when the command of `deploy` starts."""
@@ -74,24 +77,30 @@ class DeployCheck:
         self._expect_no_later_command(deploy)
 
     def _expect_no_requests(self, deploy: SimulatedDeploy) -> None:
+        """Fail if the host of `deploy` has a request in flight. Any announced risk is an excuse."""
         for name, balancer in self._balancers.items():
             if balancer.haproxy.requests_at(deploy.host_name) and not deploy.announced_risks(name):
                 self._fail(NO_REQUEST, f"{name} has a request in flight as the command of {deploy} starts")
 
     def _expect_no_later_command(self, deploy: SimulatedDeploy) -> None:
+        """Fail if a deploy that began clearly after `deploy` has already started its command on that host."""
         for other in self._deploys:
             has_run = other.host_name == deploy.host_name and other.command_started_at is not None
             if has_run and other.started_at > deploy.started_at + MAX_START_DELAY:
                 self._fail(LATER_WINS, f"{deploy} has started its command after {other}")
 
     def check_exit(self, deploy: SimulatedDeploy, outcome: DeployOutcome) -> None:
-        """Check that a successful `deploy` has waited for a health check of its new release."""
+        """Check that a successful `deploy` has waited for each load balancer's check of the new release.
+
+        The deploy cannot wait for a load balancer that it does not know, or that is still absent at its exit.
+        `outcome.absent_balancers` names the latter. `Risk.BALANCER_ABSENT` also covers those that are back.
+        """
         if outcome.exit_code:
             return
         host = self._site.cluster.hosts[deploy.host_name]
-        address = host.address.host, int(host.tags.get("port", BACKEND["port"]))
+        port = int(host.tags.get("port", BACKEND["port"]))  # `BACKEND` has a simulated server's usual tags
+        address = host.address.host, port
         for name, balancer in self._balancers.items():
-            # `NO_CONTACT` would excuse too much, because an absent load balancer may have returned since.
             if name in outcome.absent_balancers or Risk.NO_BALANCER_KNOWN in deploy.announced_risks(name):
                 continue
             is_fresh = balancer.haproxy.passed_check_at.get(address, 0.0) >= deploy.command_ended_at

@@ -201,7 +201,7 @@ class ConfigFile:
         return backups.back_up(self.files, self.target, content, kind, self._read_optional)
 
     def _hide_old_copies(self) -> None:
-        """Hide the passwords in the copies that earlier releases wrote with the target's mode."""
+        """Hide the passwords in the copies that earlier versions wrote with the target's mode."""
         with suppress(SwapError):
             for name in self.files.names():
                 if name == GOOD_NAME or backups.is_backup(name, self.target):

@@ -6,9 +6,9 @@ haproxy.cfg, so a restart of HAProxy serves the new certificates.
 Two records describe the worker. `WorkerTrust` stores its configuration, and `CertificateFiles` stores the
 digest of its certificate files. gossip-lb may crash at any time, so a renewal has these steps:
 
-1. Store the new state next to the old state in both records. After a crash, that shows the interruption.
+1. Add the new value to each record, and keep the old value. Two values after a crash mark an interruption.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
-3. Make the worker report the new configuration, and keep only the new state in both records.
+3. Make the worker report the new configuration, and remove the old value from each record.
 """
 
 import logging
@@ -65,7 +65,10 @@ class Renewer:
         self._failed_worker: WorkerIdentity | None = None  # in which a renewal has failed
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> Renewal | None:
-        """Return the renewal that makes the worker of `table` run `desired`, or None if it needs a reload."""
+        """Return the renewal that makes the worker of `table` run `desired`, or None if it needs a reload.
+
+        The worker is not changed. `RunningConfig.track_config` may record it as trusted.
+        """
         worker_config = await self._running.track_config(table)
         if worker_config is None or not worker_config.is_trusted:
             return None  # the worker's configuration is unknown
@@ -79,16 +82,16 @@ class Renewer:
     async def _compare_certificates(
         self, worker: WorkerIdentity, previous: ParsedConfig, desired: ParsedConfig
     ) -> Renewal | None:
-        # This digest is read first. If a file changes during the later steps, the recorded digest is then
-        # outdated, which causes a reload.
+        # Take this digest before `_find` reads the certificates. If a file changes in between, the recorded
+        # digest no longer matches the files, which causes a reload.
         new_files_digest = await self._files.digest(desired.content)
-        old_files = await self._files.loaded_with(worker, previous.content)
+        loaded = await self._files.loaded_with(worker, previous.content)
         if new_files_digest is None:
             return None  # `desired` has no certificates
-        if old_files is None:
+        if loaded is None:
             return None  # an operator has changed a certificate file since the worker loaded it
         # An interrupted renewal may have replaced any certificate.
-        are_certificates_known = not old_files.is_mid_renewal
+        are_certificates_known = not loaded.is_mid_renewal
         replacements = await trio.to_thread.run_sync(
             self._find, previous.content, desired.content, are_certificates_known
         )
@@ -99,7 +102,7 @@ class Renewer:
             previous=previous,
             desired=desired,
             replacements=replacements,
-            old_files_digest=old_files.digest,
+            old_files_digest=loaded.digest,
             new_files_digest=new_files_digest,
         )
 
@@ -116,15 +119,15 @@ class Renewer:
         return True
 
     async def _begin(self, renewal: Renewal) -> None:
-        """Store the old state and the new state in both records."""
+        """Store the old value and the new value in each record."""
         # A crash between these writes is harmless, because no certificate has been replaced yet.
         await self._running.trust.begin_renewal(renewal.previous.content, renewal.desired.content)
         await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
 
     async def _commit(self, renewal: Renewal) -> None:
         """Make the worker report the new configuration, and record that the renewal has finished."""
-        # `finish_update` sets the worker's digest. After a timeout, a slow worker still sets it later.
-        # `WorkerTrust` then keeps both configurations, and accepts either, so no reload is needed.
+        # If sending the new configuration's digest times out, the worker stays trusted with both
+        # configurations. That needs no reload, because a slow worker still runs the command later.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
         # The certificates are already replaced, so their record is final even after that timeout.

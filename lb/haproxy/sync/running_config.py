@@ -7,6 +7,9 @@ An operator can edit the file and leave its digest line, so a matching digest is
 also be *trusted*: gossip-lb has given it exactly that file, or it has started after the file was written.
 `WorkerTrust.establish` checks that, and records a worker that has just been found trustworthy.
 
+The *recent* configurations are the last few that gossip-lb has used, newest first. A restart of gossip-lb
+forgets them, so the last known good file is searched too.
+
 A worker is *broken* if an update without a reload has failed halfway. Only a reload repairs it.
 
 Before a change of the configuration, `RunningConfig` is used in this order:
@@ -101,7 +104,7 @@ class RunningConfig:
 
         If the worker's start time proves that it has loaded `config`, the worker becomes trusted.
         """
-        # A file that gossip-lb has never written to has no digest to compare.
+        # A file that gossip-lb has never written to has no digest to compare, so trust alone decides.
         if config.digest is not None and not _has_digest_of(table, config):
             reported = table.digest(config.digest_variable) or "none"
             description = (
@@ -120,10 +123,13 @@ class RunningConfig:
         return frozenset((await self._store.read()).retired)
 
     async def track_config(self, table: ServerTable) -> WorkerConfig | None:
-        """Find the configuration that the worker of `table` runs, and keep it among the recent ones.
+        """Find the configuration that the worker of `table` runs, and make it the most recent configuration.
+
+        Otherwise, newer configurations could displace it while the worker still runs it.
 
         As in `verify`, the worker may become trusted. Return None if the worker is broken, or if no known
-        configuration has its digest. So the first change of a file without a digest needs a reload.
+        configuration has its digest. A file that gossip-lb has never written to has no digest, so its first
+        change needs a reload.
         """
         if self.trust.is_broken(table.worker):
             return None
