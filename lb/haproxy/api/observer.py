@@ -221,7 +221,8 @@ class WorkerObserver:
             ):  # a new object says that the servers were read
                 self.last_reading = replace(self.last_reading, servers=dict(self.last_reading.servers))
             return
-        await self._use(WorkerView(parse_identity(info), start, *await show_stat.parse(table)))
+        servers, backends = await show_stat.parse(table, self.last_reading.servers)
+        await self._use(WorkerView(parse_identity(info), start, servers, backends))
         self._backends, self._read_at, self._all_read_at = _parse_backends(table), {}, start
 
     async def _read_some(self, backends: Collection[str]) -> bool:
@@ -240,7 +241,7 @@ class WorkerObserver:
         responses = dict(last.backends)
         for table in tables:
             await trio.lowlevel.checkpoint()
-            new_servers, new_responses = await show_stat.parse(table)
+            new_servers, new_responses = await show_stat.parse(table, last.servers)
             servers |= new_servers
             responses |= new_responses
         await self._use(WorkerView(last.identity, start, servers, responses))

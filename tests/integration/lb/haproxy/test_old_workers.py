@@ -1,6 +1,7 @@
 """Old workers send their last requests only to servers that the current worker would choose."""
 
 import shutil
+import socket
 from collections import Counter
 from contextlib import asynccontextmanager
 
@@ -17,6 +18,7 @@ from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Renderer
+from lb.policy.health import Health
 from lb.policy.plan import Backend, Plan
 from lb.policy.view import ServerName, ServerView, Traffic
 from tests.integration.lb.haproxy.custom_config import Client, configuration
@@ -29,6 +31,7 @@ BACKUP = row("UP", bck=1)
 RULE = use_server_rule("web").encode()
 RULE_OF_0_9_0 = b"use-server %[var(proc.lb_use_web)] if { var(proc.lb_use_web) -m found }"
 THREE = dict.fromkeys("abc", "")
+IP_MINTTL = 21  # <linux/in.h>
 
 
 def slots_by_server(old, current):
@@ -202,6 +205,33 @@ class TestClients:
             async with old_worker(site, content) as worker:
                 await worker.follow("set server web/a state maint")
                 assert len(await worker.servers()) == 1
+
+    async def test_keep_their_hash_while_a_crashed_server_is_checked_again(self, site):
+        async def has_check(text):
+            response = await CommandSocket(site.sockets.admin, TIMEOUT).ask("show stat")
+            return text in response
+
+        async def is_refused():
+            crashed = (await site.haproxy.observer.view()).servers[ServerName("web", "c")]
+            return crashed.health is Health.REFUSED
+
+        options = ["balance source", "hash-type consistent"]
+        with socket.socket() as check_port:
+            check_port.bind((HOST, 0))
+            check = f"check port {check_port.getsockname()[1]} inter 1h downinter 100ms fall 1"
+            async with web_servers(*THREE) as ports:
+                old = configuration(site, ports, THREE, options)
+                old = old.replace(RULE, use_server_rule("web", relies_on_retry=True).encode())
+                new = configuration(site, ports, THREE | {"c": check}, options)
+                new = new.replace(b"global\n", b"global\nmax-spread-checks 10ms\n")
+                async with old_worker(site, old, new) as worker:
+                    await eventually_async(is_refused)
+                    # The port now drops every packet, so the next health check stays in progress.
+                    check_port.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
+                    check_port.listen()
+                    await eventually_async(lambda: has_check("* L4CON"))
+                    await eventually_async(site.haproxy.reroute_old_workers)
+                    assert len(await worker.servers()) == 1
 
     async def test_without_a_known_cookie_keep_their_hash_after_a_join(self, site):
         use_settings(site, sticky_cookie="ID", lines=("balance source", "hash-type consistent"))

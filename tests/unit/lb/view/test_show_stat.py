@@ -7,7 +7,7 @@ from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.policy.health import Health
 from lb.policy.view import AttemptCounters, ServerView, Traffic
-from tests.unit.lb.view.views import A, row, servers
+from tests.unit.lb.view.views import A, B, row, servers
 
 
 @pytest.mark.parametrize(
@@ -61,6 +61,23 @@ def test_check_describes_the_last_result(columns, flags):
         "has_timed_out",
     ]
     assert {name for name in names if getattr(check, name)} == flags
+
+
+@pytest.mark.parametrize(
+    ("description", "now", "health"),
+    [
+        ("Connection refused", row("DOWN", "* L4CON"), Health.REFUSED),
+        ("Connection refused", row("UP 1/3", "* L4CON"), Health.UP),
+        ("Connection refused", row("DOWN", "L4CON", last_chk="No route to host"), Health.DOWN),
+        ("Connection refused", row("DOWN", "* L4TOUT"), Health.DOWN),
+        ("No route to host", row("DOWN", "* L4CON"), Health.DOWN),
+    ],
+)
+def test_running_check_keeps_an_earlier_refusal(description, now, health):
+    earlier = servers(row("UP 2/3", "L4CON", last_chk=description))
+    new_server = row("DOWN", "* L4CON")
+    found = servers(now, new_server, earlier=earlier)
+    assert (found[A].health, found[B].health) == (health, Health.DOWN)
 
 
 def test_response_that_is_not_a_table_is_an_error():

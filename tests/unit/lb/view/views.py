@@ -22,13 +22,13 @@ COLUMNS = [
 ]
 
 
-def servers(*rows: Row) -> Servers:
+def servers(*rows: Row, earlier: Servers | None = None) -> Servers:
     """Return the servers a, b, c and so on of the backend ``web``. A row may name another ``pxname``."""
     named = (
         {"pxname": "web", "svname": name, "scur": 0} | row for name, row in zip("abcdef", rows, strict=False)
     )
     lines = [",".join(str(row.get(column, "")) for column in COLUMNS) for row in named]
-    return trio.run(show_stat.parse, "\n".join((f"# {','.join(COLUMNS)}", *lines)))[0]
+    return trio.run(show_stat.parse, "\n".join((f"# {','.join(COLUMNS)}", *lines)), earlier)[0]
 
 
 def row(status: str, check: str = "", **more: object) -> Row:
