@@ -31,9 +31,9 @@ LATER_WINS = "on one host, no command starts after the command of a later deploy
 MAX_START_DELAY = 12.0
 """Seconds that a deploy may need to publish its hold. Deploys that start closer together have no order."""
 
-NO_CONTACT = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
+DRAIN_UNCONFIRMED = frozenset({Risk.NO_BALANCER_KNOWN, Risk.BALANCER_ABSENT})
 """The risks with which a deploy goes on although a load balancer has not confirmed the drain."""
-_EXCUSES_FOR_NEW_REQUEST = NO_CONTACT | {Risk.LAST_SERVER}  # a backend's last server is not drained
+_EXCUSES_FOR_NEW_REQUEST = DRAIN_UNCONFIRMED | {Risk.LAST_SERVER}  # a backend's last server is not drained
 
 
 class DeployCheck:
@@ -49,7 +49,7 @@ class DeployCheck:
     def check_request(self, balancer: str, server: Server) -> None:
         """Fail if `balancer` sends a new request to `server` while a deploy's command runs on that host.
 
-        A deploy is excused if it has warned of no contact or of a last server, or if it is superseded.
+        A deploy is excused if it has warned of an unconfirmed drain or a last server, or is superseded.
         """
         for deploy in self._deploys:
             is_changing = deploy.is_command_running and deploy.host_name == server.member
@@ -77,7 +77,10 @@ class DeployCheck:
         self._expect_no_later_command(deploy)
 
     def _expect_no_requests(self, deploy: SimulatedDeploy) -> None:
-        """Fail if the host of `deploy` has a request in flight. Any announced risk is an excuse."""
+        """Fail if the host of `deploy` has a request in flight.
+
+        Any announced risk is an excuse here, including a drain that has timed out with open requests.
+        """
         for name, balancer in self._balancers.items():
             if balancer.haproxy.requests_at(deploy.host_name) and not deploy.announced_risks(name):
                 self._fail(NO_REQUEST, f"{name} has a request in flight as the command of {deploy} starts")
@@ -93,7 +96,7 @@ class DeployCheck:
         """Check that a successful `deploy` has waited for each load balancer's check of the new release.
 
         The deploy cannot wait for a load balancer that it does not know, or that is still absent at its exit.
-        `outcome.absent_balancers` names the latter. `Risk.BALANCER_ABSENT` also covers those that are back.
+        A load balancer that has come back must check the release too, so `Risk.BALANCER_ABSENT` is not used.
         """
         if outcome.exit_code:
             return

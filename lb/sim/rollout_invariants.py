@@ -16,7 +16,7 @@ from gossip.sim.errors import InvariantViolationError
 from lb.queries.backend_hosts import ABSENT_TIME
 from lb.sim.balancer import PLAN, SimulatedBalancer
 from lb.sim.deploy_host import SimulatedDeploy, Site
-from lb.sim.deploy_invariants import NO_CONTACT
+from lb.sim.deploy_invariants import DRAIN_UNCONFIRMED
 from lb.sim.roles import POOL
 
 WITHIN_LIMIT = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
@@ -80,7 +80,7 @@ class RolloutCheck:
         return NOT_WIDENED if self._site.servers.shared_faults.has_had_outage else usual
 
     def _counts_toward_limit(self, deploy: SimulatedDeploy, balancer: str) -> bool:
-        if deploy.announced_risks(balancer) & NO_CONTACT or (balancer, deploy) in self._lost:
+        if deploy.announced_risks(balancer) & DRAIN_UNCONFIRMED or (balancer, deploy) in self._lost:
             return False  # a load balancer cannot limit a deploy with which it has no contact
         # The repair of a broken host needs no turn, because that host gets no requests anyway.
         down_at = self._balancers[balancer].haproxy.reported_down_at.get(deploy.host_name)

@@ -41,7 +41,7 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# wait_for_server: a request waits for a server, but only while its client is connected."
     yield from abort_option(proxy)
     yield f"# While no server is UP, this backup server takes requests to {WAIT_NAME}."
-    yield "# The PROXY protocol carries the client's address. A fixed ID keeps the other servers' IDs stable."
+    yield "# The PROXY protocol carries the client's address. A fixed ID renumbers no server of yours."
     yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
     yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
     yield "# Without a maxqueue, connslots would report no number. non-stick keeps it out of stick tables."

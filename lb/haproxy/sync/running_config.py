@@ -1,11 +1,12 @@
 """Finds out which configuration the HAProxy worker runs.
 
 Every configuration that gossip-lb writes contains its own digest, and the worker reports that digest. An
-update without a reload ends with a command that sets the worker's new digest.
+update without a reload ends with a command that sets the worker's new digest. A user-managed haproxy.cfg has
+no digest until gossip-lb first changes it.
 
 An operator can edit the file and leave its digest line, so a matching digest is not proof. The worker must
-also be *trusted*: gossip-lb has given it exactly that file, or it has started after the file was written.
-`WorkerTrust.establish` checks that, and records a worker that has just been found trustworthy.
+also be *trusted*: gossip-lb has given it exactly that file, or the worker started after the file was
+written. `WorkerTrust.establish` checks that, and records a worker that has just been found trustworthy.
 
 The *recent* configurations are the last few that gossip-lb has used, newest first. A restart of gossip-lb
 forgets them, so the last known good file is searched too.
@@ -125,7 +126,7 @@ class RunningConfig:
     async def track_config(self, table: ServerTable) -> WorkerConfig | None:
         """Find the configuration that the worker of `table` runs, and make it the most recent configuration.
 
-        Otherwise, newer configurations could displace it while the worker still runs it.
+        Only a few recent configurations are kept, and the running one must stay among them.
 
         As in `verify`, the worker may become trusted. Return None if the worker is broken, or if no known
         configuration has its digest. A file that gossip-lb has never written to has no digest, so its first
