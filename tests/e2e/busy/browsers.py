@@ -27,6 +27,13 @@ class Browsers:
         history.append(exchange)
         await browser(load, exchange)
 
+    def have_first_responses(self):
+        return all(history and history[0].ended for history in self._histories.values())
+
+    def exchanges_since(self, moment):
+        """Return the exchanges that have begun after `moment`, including those that have not ended."""
+        return [each for history in self._histories.values() for each in history if each.sent > moment]
+
     def count_moved(self, healthy_servers, *, renews_cookie):
         """Count the browsers that one of `healthy_servers` has served, and another server after it.
 

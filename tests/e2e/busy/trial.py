@@ -10,7 +10,7 @@ import signal
 import socket
 import time
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from tests.e2e.busy import application
@@ -24,9 +24,11 @@ from tests.support.agents import OURS
 from tests.support.certificates import client_context
 from tests.support.load import HTTP_PORT, HTTPS_PORT, Traffic
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
-from tests.support.waiting import eventually
+from tests.support.waiting import WaitTimeoutError, eventually
 
 LOADING_PORT, MOVED_PORT = APPLICATION_PORT - 1, APPLICATION_PORT + 1
+MISROUTED_AFTER = 10
+"""Seconds for which the server stays hung for the sake of an unanswered request."""
 SETTINGS = """\
 [lb]
 mode = "{cell.mode}"
@@ -78,6 +80,7 @@ class Trial:
         self.balancer = site.new_balancer(program=program)
         self.host = site.new_host(flags={"leave-timeout": LEAVE_TIMEOUT})
         self._tls = client_context() if cell.change is Change.RENEWAL else None
+        self._browsers = Browsers(size.browsers, self._tls)
         self._healthy = set()
         self._misrouted = 0
         self._start_balancer()
@@ -85,8 +88,7 @@ class Trial:
     def run(self):
         """Make the change and the event under load, and return the `Result`."""
         size, port = self.size, HTTPS_PORT if self._tls else HTTP_PORT
-        browsers = Browsers(size.browsers, self._tls)
-        traffic = Traffic("browser", size.servers * application.CAPACITY / 2, browsers)
+        traffic = Traffic("browser", size.servers * application.CAPACITY / 2, self._browsers)
         # `host` gets no stream, because a stream would delay its stop beyond the old worker's last requests.
         with self._other_hosts(), Streams(self.balancer.address, port, size.streams, self._tls) as streams:
             self._start_host()
@@ -94,12 +96,15 @@ class Trial:
                 self._add_route()
             with self.site.load([traffic], max_in_flight=size.browsers) as self._load:
                 self._wait_for_all_browsers()
+                # A late first response would replace the cookie that its browser has got meanwhile.
+                eventually(self._browsers.have_first_responses, what="each browser's first response")
                 self._change()
                 self._event()
                 self._load.wait_for(size.browsers * 3 // 2)  # also requests on new connections
             if not self.cell.may_reload:
                 eventually(lambda: self._count_workers() == 1, what="the end of an old worker")
-            moved = browsers.count_moved(self._healthy, renews_cookie=self.cell.cookie is Cookie.STICKY)
+            renews_cookie = self.cell.cookie is Cookie.STICKY
+            moved = self._browsers.count_moved(self._healthy, renews_cookie=renews_cookie)
             return Result(
                 requests=len(self._load.exchanges),
                 failed=self._load.problems,
@@ -213,10 +218,14 @@ class Trial:
         self._wait(lambda: self.balancer.servers().get(self.host.name) in ("DOWN", "MAINT"))
         down_at = time.time()
         self._load.wait_for(self.size.browsers // 2)
-        last_sent = max(each.sent for each in self._load.exchanges)
+        while_down = self._browsers.exchanges_since(down_at)
+        # A request that is still on its way to HAProxy could rightly reach the resumed server.
+        with suppress(WaitTimeoutError):  # a misrouted request ends only when its server is resumed
+            eventually(lambda: all(each.ended for each in while_down), MISROUTED_AFTER)
         self.host.signal_application(signal.SIGCONT)
         self._wait_for_all_browsers()
-        self._count_misrouted(each for each in self._load.exchanges if down_at < each.sent < last_sent)
+        eventually(lambda: all(each.ended for each in while_down), what="the end of the requests")
+        self._count_misrouted(while_down)
 
     def _move(self):
         if self.cell.change is Change.ROLLBACK:
