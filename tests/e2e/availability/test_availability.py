@@ -77,6 +77,7 @@ def test_rolling_restarts_behind_two_load_balancers_fail_no_request(site: Site, 
                 if what == "load balancers":
                     balancer.restart_daemon(signal.SIGTERM)
                 restart_haproxy(balancer, signal.SIGUSR1)
+                load.wait_for(1)  # a client that this HAProxy has refused must first reach the other HAProxy
         site.wait_until_idle()
     show(f"{ROUNDS} rolling restarts of the {what}: {load}")
     assert load.problems == {}
