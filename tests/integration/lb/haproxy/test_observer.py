@@ -18,12 +18,12 @@ from lb.haproxy.api.observer import (
     QUIET_TIME,
     WorkerObserver,
 )
-from lb.policy.view import WorkerView
+from lb.policy.view import CheckState, ServerName, WorkerView
 
 pytestmark = pytest.mark.trio
 HEADER = (
     "# pxname,svname,qcur,qmax,scur,smax,slim,stot,bin,bout,dreq,dresp,ereq,econ,eresp,wretr,wredis,status,"
-    "weight,act,bck,chkfail,chkdown,lastchg,downtime,qlimit,pid,iid,type,\n"
+    "weight,act,bck,chkfail,chkdown,lastchg,downtime,qlimit,pid,iid,type,check_status,last_chk,\n"
 )
 ALL, BACKENDS = "show stat -1 6 -1", "show stat -1 2 -1"
 SETTLED = 2 * QUIET_TIME + IDLE_INTERVAL / 2
@@ -41,6 +41,7 @@ class Worker:
     def __init__(self, path: Path, servers: int, nursery: trio.Nursery) -> None:
         self.pid, self.requests, self.status = 1, 0, "UP"
         self.sessions, self.is_broken = 0, False
+        self.check = ","  # the status of the health check, and its description
         self.reads: Counter[str] = Counter()
         self._servers = servers
         self.observer = WorkerObserver(CommandSocket(path))
@@ -78,7 +79,7 @@ class Worker:
         age, requests = int(trio.current_time()), self.requests if backend == 1 else 0
         sessions = self.sessions if backend == 1 else 0
         counters = f"0,0,{sessions},0,,{requests},,,,,,,,,,{status},1,1,0,0,0"
-        return f"b{backend},{name},{counters},{age},0,,1,{backend},{kind},\n"
+        return f"b{backend},{name},{counters},{age},0,,1,{backend},{kind},{self.check},\n"
 
 
 @asynccontextmanager
@@ -175,6 +176,18 @@ async def test_view_of_some_backends_reads_only_those_unless_the_worker_is_new(t
         assert await drained() == {"b2"}
         worker.pid += 1
         assert await drained() == {"b1", "b2"}
+
+
+@pytest.mark.parametrize("backends", [None, ["b1"]])
+async def test_refusal_is_remembered_while_the_next_health_check_runs(tmp_path, backends):
+    async with polled(tmp_path, 2) as worker:
+        worker.status, worker.check = "DOWN", "L4CON,Connection refused"
+        await worker.observer.view()
+        worker.check = "* L4CON,"
+        view = await worker.observer.view(backends=backends)
+        check = view.servers[ServerName("b1", "s0")].check
+        assert check.is_running
+        assert check.state is CheckState.REFUSED
 
 
 async def test_waiting_while_quiet_ends_with_the_first_poll_that_shows_activity(tmp_path, autojump_clock):
