@@ -45,7 +45,7 @@ def write_project(folder: Path, network: str, first: int) -> str:
 
 
 @pytest.mark.usefixtures("sole_user_of_labels")
-@pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=[pytest.mark.soak, pytest.mark.timeout(3600)])])
 def test_no_request_reaches_the_wrong_service_across_compose_down_and_up(
     rounds: int, images: Images, standalone_network: str, tmp_path: Path
 ) -> None:
