@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.e2e.containers.build import build_agent
-from tests.e2e.containers.engine import BASES, ROOT, Images
+from tests.e2e.containers.engine import BASES, ROOT, EngineError, Images
 from tests.e2e.containers.readme_site import COMPOSE_PAGE, apply_diff, write_plain_shop
 from tests.e2e.containers.rig import DockerHost, Rig, docker_hosts
 from tests.e2e.https.manual import blocks
@@ -38,6 +38,20 @@ class SwarmSite:
 
     def type(self, commands: str) -> str:
         return self.rig.type(self.rig.hosts[0], commands, self.home / "shop", self._docker_config)
+
+    def update_node(self, command: str) -> None:
+        """Type a ``docker node update``, and repeat it if Swarm has changed the node meanwhile."""
+
+        def is_accepted() -> bool:
+            try:
+                self.type(command)
+            except EngineError as error:
+                if "update out of sequence" in str(error):
+                    return False
+                raise
+            return True
+
+        wait_until(is_accepted, command)
 
     def append(self, path: str, text: str) -> None:
         with (self.home / path).open("a") as file:

@@ -119,10 +119,10 @@ def test_node_drain_loses_nothing(site: SwarmSite) -> None:
     spread(site)
     host = site.rig.hosts[2]
     with compared(site, "node drain") as (ours, _):
-        site.type(blocks(PAGE, "Scale")[0])
+        site.update_node(blocks(PAGE, "Scale")[0])
         wait_until(lambda: not host.docker("ps", "-q"), "the host is empty")
         site.wait_for_rotation()
-    site.docker("node", "update", "--availability=active", host.name)
+    site.update_node(f"docker node update --availability=active {host.name}")
     assert not ours.failures
 
 
@@ -170,11 +170,11 @@ def test_web_tasks_outlive_an_outage_of_all_balancers(site: SwarmSite) -> None:
     site.wait_for_rotation()
     tasks = site.containers("shop_web")
     for host in site.balancers:
-        site.docker("node", "update", "--label-rm=balancer", host.name)
+        site.update_node(f"docker node update --label-rm=balancer {host.name}")
     site.wait_for_tasks("shop_haproxy", 0)
     time.sleep(OUTAGE)
     for host in site.balancers:
-        site.docker("node", "update", "--label-add=balancer=true", host.name)
+        site.update_node(f"docker node update --label-add=balancer=true {host.name}")
     site.wait_for_rotation()
     assert site.containers("shop_web") == tasks
 

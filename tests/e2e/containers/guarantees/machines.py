@@ -137,9 +137,9 @@ class RedundantSwarm(Swarm, Redundant):
     def maintain(self, machine: DockerHost) -> None:
         command, _ = blocks(SWARM, "Scale")
         command = command.replace("10.0.0.3", machine.address)
-        self.type(command)
+        self.site.update_node(command)
         wait_until(lambda: not machine.docker("ps", "-q"), "the host is empty")
-        self.type(command.replace("drain", "active"))
+        self.site.update_node(command.replace("drain", "active"))
 
 
 class RedundantNomad(Nomad, Redundant):

@@ -174,10 +174,10 @@ def test_drain_of_a_load_balancers_host_finishes_slow_posts(recipe):
         for number in range(40):
             posts.append(pool.submit(Visitor((host.address, 80)).request, "/report.json", "a=b"))
             if number == 10:
-                pool.submit(recipe.site.docker, "node", "update", "--availability=drain", host.name)
+                pool.submit(recipe.site.update_node, f"docker node update --availability=drain {host.name}")
             time.sleep(0.25)
     wait_until(lambda: not host.docker("ps", "-q"), "the host is empty")
-    recipe.site.docker("node", "update", "--availability=active", host.name)
+    recipe.site.update_node(f"docker node update --availability=active {host.name}")
     recipe.site.wait_for_rotation()
     statuses = [each.result().status for each in posts]
     assert {status for status in statuses if "Refused" not in str(status)} == {200}, statuses
