@@ -1,7 +1,9 @@
 """With `wait_for_server`, a request that no server has received waits, and then acts like any other."""
 
 import json
+import os
 import re
+import signal
 import ssl
 import subprocess
 import time
@@ -330,6 +332,24 @@ def test_wait_expires_across_reloads(generated):
         generated.reload()
     assert reply.result(timeout=0).status == 503
     assert time.monotonic() - began > 1.4
+
+
+@pytest.mark.soak
+def test_request_waits_through_the_reload_of_a_worker_that_once_stalled(generated):
+    """On HAProxy 2.6 and 3.0, a worker's own clock falls behind in each stall that delays a timer."""
+    seconds = 15
+    generated.start("default-server check inter 100ms", wait=f"{seconds}s", global_lines=("nbthread 1",))
+    worker = int(re.search(r"^Pid: (\d+)", generated.ask("show info"), re.MULTILINE)[1])
+    os.kill(worker, signal.SIGSTOP)
+    time.sleep(seconds + 3)
+    os.kill(worker, signal.SIGCONT)
+    generated.crash()
+    reply = generated.send()
+    generated.expect_waiting(1)
+    generated.reload()
+    eventually(lambda: reply.done() or generated.row("FRONTEND", WAIT_NAME)["scur"] == "2")
+    generated.reload(["b"])
+    assert reply.result().status == 200
 
 
 def test_expired_wait_is_not_retried(generated):
