@@ -38,6 +38,7 @@ def change_key(agent: Agent) -> None:
         assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.timeout(600)  # each release adds a step
 def test_a_cluster_agrees_at_every_step_of_an_upgrade_and_of_a_rollback(tmp_path: Path) -> None:
     first, second, third, fourth, *later = (program_of(version, tmp_path / version) for version in RELEASES)
     with agents(tmp_path) as cluster:
