@@ -8,7 +8,7 @@ digest of its certificate files. gossip-lb may crash at any time, so a renewal h
 
 1. Add the new value to each record, and keep the old value. Two values after a crash mark an interruption.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
-3. Make the worker report the new configuration, and remove the old value from each record.
+3. Make the worker report the new configuration, and store only the new value in each record.
 """
 
 import logging
@@ -85,9 +85,9 @@ class Renewer:
         # Take this digest before `_find` reads the certificates. If a file changes in between, the recorded
         # digest no longer matches the files, which causes a reload.
         new_files_digest = await self._files.digest(desired.content)
-        loaded = await self._files.loaded_with(worker, previous.content)
         if new_files_digest is None:
             return None  # `desired` has no certificates
+        loaded = await self._files.loaded_with(worker, previous.content)
         if loaded is None:
             return None  # an operator has changed a certificate file since the worker loaded it
         # An interrupted renewal may have replaced any certificate.
@@ -125,10 +125,11 @@ class Renewer:
         await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
 
     async def _commit(self, renewal: Renewal) -> None:
-        """Make the worker report the new configuration, and record that the renewal has finished."""
-        # If sending the new configuration's digest times out, the worker stays trusted with both
-        # configurations. That needs no reload, because a slow worker still runs the command later.
+        """Make the worker report the new configuration, and store only the new value in each record."""
+        # `finish_update` sends the new configuration's digest to the worker, and then writes its record.
+        # A timeout needs no reload, because a slow worker still runs the command later. The record then keeps
+        # both configurations, until the next update or reload overwrites it.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
-        # The certificates are already replaced, so their record is final even after that timeout.
+        # The record of the certificates needs no command, because the worker has the new certificates.
         await self._files.record(renewal.worker, renewal.new_files_digest)
