@@ -337,9 +337,9 @@ def test_wait_expires_across_reloads(generated):
 @pytest.mark.soak
 def test_request_waits_through_the_reload_of_a_worker_that_once_stalled(generated):
     """On HAProxy 2.6 and 3.0, a worker's own clock falls behind in each stall that delays a timer."""
-    seconds = 15
+    seconds = 45  # two reloads must fit into the wait, and the wait into the client's timeout
     generated.start("default-server check inter 100ms", wait=f"{seconds}s", global_lines=("nbthread 1",))
-    worker = int(re.search(r"^Pid: (\d+)", generated.ask("show info"), re.MULTILINE)[1])
+    worker = generated.worker_pid()
     os.kill(worker, signal.SIGSTOP)
     time.sleep(seconds + 3)
     os.kill(worker, signal.SIGCONT)

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 import signal
 import socket
 import subprocess
@@ -201,11 +202,11 @@ class WaitingSite(ExitStack):
         self.reload_file()
 
     def reload_file(self):
-        before = self._worker()
+        before = self.worker_pid()
         master = Path(f"/proc/{self.haproxy.pid}/cmdline")
         eventually(lambda: master.read_bytes() and self._catches_reload())
         self.haproxy.send_signal(signal.SIGUSR2)
-        eventually(lambda: self._worker() not in (before, None), what=self.log.read_text)
+        eventually(lambda: self.worker_pid() not in (before, None), what=self.log.read_text)
 
     def _catches_reload(self):
         fields = dict(
@@ -216,8 +217,10 @@ class WaitingSite(ExitStack):
         bit = 1 << (signal.SIGUSR2 - 1)
         return int(fields["SigCgt"], 16) & bit and not int(fields["SigBlk"], 16) & bit
 
-    def _worker(self):
-        return next((line for line in self.ask("show info").splitlines() if line.startswith("Pid:")), None)
+    def worker_pid(self):
+        """Return the PID of the current worker, or None if no worker responds."""
+        found = re.search(r"^Pid: (\d+)", self.ask("show info"), re.MULTILINE)
+        return int(found[1]) if found else None
 
     def ask(self, command):
         with suppress(OSError):
