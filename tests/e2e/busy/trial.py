@@ -27,8 +27,8 @@ from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import WaitTimeoutError, eventually
 
 LOADING_PORT, MOVED_PORT = APPLICATION_PORT - 1, APPLICATION_PORT + 1
-MISROUTED_AFTER = 10
-"""Seconds for which the server stays hung for the sake of an unanswered request."""
+EXTRA_HANG = 10
+"""The most seconds for which a hung server stays hung while a request is unanswered."""
 SETTINGS = """\
 [lb]
 mode = "{cell.mode}"
@@ -219,12 +219,16 @@ class Trial:
         down_at = time.time()
         self._load.wait_for(self.size.browsers // 2)
         while_down = self._browsers.exchanges_since(down_at)
+
+        def have_ended():
+            return all(each.ended for each in while_down)
+
         # A request that is still on its way to HAProxy could rightly reach the resumed server.
         with suppress(WaitTimeoutError):  # a misrouted request ends only when its server is resumed
-            eventually(lambda: all(each.ended for each in while_down), MISROUTED_AFTER)
+            eventually(have_ended, EXTRA_HANG)
         self.host.signal_application(signal.SIGCONT)
         self._wait_for_all_browsers()
-        eventually(lambda: all(each.ended for each in while_down), what="the end of the requests")
+        eventually(have_ended, what="the end of the requests")
         self._count_misrouted(while_down)
 
     def _move(self):
