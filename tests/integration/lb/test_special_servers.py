@@ -117,6 +117,6 @@ def test_large_headers_pass_in_both_directions(balancer, serve):
         return status_of(balancer, Padding=LARGE), status_of(balancer, "/large")
 
     advertise(balancer, serve())
-    eventually(lambda: statuses() == (400, 502))
+    eventually(lambda: statuses() in [(400, 502), (431, 502)])  # 431 since HAProxy 3.2
     apply(balancer, LARGE_HEADERS)
     eventually(lambda: statuses() == (204, 204))
