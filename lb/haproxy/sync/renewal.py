@@ -6,7 +6,8 @@ haproxy.cfg, so a restart of HAProxy serves the new certificates.
 Two records describe the worker. `WorkerTrust` stores its configuration, and `CertificateFiles` stores the
 digest of its certificate files. gossip-lb may crash at any time, so a renewal has these steps:
 
-1. Add the new value to each record, and keep the old value. Two values after a crash mark an interruption.
+1. Add the new value to each record, and keep the old value. After a crash, two digests in `CertificateFiles`
+   mark an interrupted renewal. Two configurations in `WorkerTrust` only mean that the worker may run either.
 2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
 3. Make the worker report the new configuration, and store only the new value in each record.
 """
@@ -87,6 +88,7 @@ class Renewer:
         new_files_digest = await self._files.digest(desired.content)
         if new_files_digest is None:
             return None  # `desired` has no certificates
+        # After an interrupted renewal, `loaded.digest` is still the digest from before that renewal.
         loaded = await self._files.loaded_with(worker, previous.content)
         if loaded is None:
             return None  # an operator has changed a certificate file since the worker loaded it
@@ -128,7 +130,8 @@ class Renewer:
         """Make the worker report the new configuration, and store only the new value in each record."""
         # `finish_update` sends the new configuration's digest to the worker, and then writes its record.
         # A timeout needs no reload, because a slow worker still runs the command later. The record then keeps
-        # both configurations, until the next update or reload overwrites it.
+        # both configurations, until the next update or reload overwrites it. If the worker never runs the
+        # command, the certificates of its old configuration differ from their record, which causes a reload.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
         # The record of the certificates needs no command, because the worker has the new certificates.

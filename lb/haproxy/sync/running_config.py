@@ -45,7 +45,7 @@ class MismatchKind(Enum):
     # `verify` reports these kinds.
     DIGEST = auto()  # the worker reports another digest
     BROKEN = auto()  # an update without a reload has failed halfway
-    UNTRUSTED = auto()  # the digest matches, but the worker may run an edited copy
+    UNTRUSTED = auto()  # the digest matches, but another process may have loaded an edited copy
     SERVERS = auto()  # the worker did run the configuration, and its servers have been changed since
     # The caller reports these kinds if `read_table` fails.
     NO_RESPONSE = auto()  # the worker is absent or hung
@@ -134,7 +134,7 @@ class RunningConfig:
         """
         if self.trust.is_broken(table.worker):
             return None
-        matches = await self._find_by_digest(table)
+        matches = await self._find_by_digest(table)  # a file and its edited copy have the same digest
         for config in matches:
             if await self.trust.establish(config.content, table.worker):
                 self.known.remember(config)
