@@ -4,6 +4,8 @@ A deploy drains its host at every load balancer, runs the operator's *command*, 
 If the deploy must go on without a drain, it warns. Such a warning announces a `Risk` for the load balancers
 that it names, and excuses some violations. Each check's docstring says which.
 
+A deploy requests the drain with a *hold*, which is a tag of its host's member.
+
 A load balancer is *absent* while it has failed or left, and the deploy has stopped waiting for it.
 
 `rollout_invariants` and `recovery_invariant` have the invariants that concern several hosts.
@@ -96,7 +98,7 @@ class DeployCheck:
         """Check that a successful `deploy` has waited for each load balancer's check of the new release.
 
         The deploy cannot wait for a load balancer that it does not know, or that is still absent at its exit.
-        A load balancer that has come back must check the release too, so `Risk.BALANCER_ABSENT` is not used.
+        An earlier absence is no excuse: a load balancer that has come back must check the release too.
         """
         if outcome.exit_code:
             return

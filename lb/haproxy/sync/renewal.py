@@ -129,9 +129,10 @@ class Renewer:
     async def _commit(self, renewal: Renewal) -> None:
         """Make the worker report the new configuration, and store only the new value in each record."""
         # `finish_update` sends the new configuration's digest to the worker, and then writes its record.
-        # A timeout needs no reload, because a slow worker still runs the command later. The record then keeps
-        # both configurations, until the next update or reload overwrites it. If the worker never runs the
-        # command, the certificates of its old configuration differ from their record, which causes a reload.
+        # After a timeout, that record keeps both configurations, and either outcome is safe:
+        # - A slow worker runs the command later. The next update or reload overwrites the record.
+        # - A worker that never runs the command still reports the old configuration. The next `plan` then
+        #   finds that the old certificate files are not the recorded files, and so HAProxy is reloaded.
         with suppress(TimedOutError):
             await self._running.trust.finish_update(renewal.desired)
         # The record of the certificates needs no command, because the worker has the new certificates.
