@@ -87,6 +87,7 @@ class TemplateVariables(Struct, frozen=True):
     def _backend(self, backend: Backend, shared_cookies: Set[str], additions: Additions) -> Variables:
         settings = self.config.settings_of(backend.name)
         waiting = additions.waiting.get(backend.name, Waiting())
+        resilience = additions.resilience.get(backend.name, Resilience())
         is_drafted = backend.name in additions.resilience
         rules, last_rules = [], []
         if settings.maintenance:
@@ -101,9 +102,8 @@ class TemplateVariables(Struct, frozen=True):
             rules += backend_rules.cookie_rules(cookie, own_cookie)
             last_rules.append(backend_rules.named_server_rule(own_cookie))
         elif settings.page_cookie and is_drafted:  # in the draft, these rules would count as the operator's
-            rules += page_rules(own_cookie)
+            rules += (*page_rules(own_cookie), *resilience.page_cookie_lines)
             last_rules.append(PAGE_SERVER_RULE)
-        resilience = additions.resilience.get(backend.name, Resilience())
         if resilience.cookie_rules:
             rules.append(
                 "# If an old worker reroutes a client (see use-server), an old date renews the cookie."

@@ -73,3 +73,12 @@ def test_request_for_a_crashed_server_is_retried_and_waits_if_there_is_no_other(
         site.expect_waiting(2)
         site.applications["a"].start()
         assert pending.result() == ("a", {f"p=a; Max-Age=30; {ATTRIBUTES}"})
+
+
+@pytest.mark.parametrize(("closes", "server"), [(1, "b"), (2, "b"), (100, "a")])
+def test_file_stays_with_its_server_unless_that_server_closes_every_connection(tmp_path, closes, server):
+    """A healthy server may close an idle connection just as HAProxy reuses that connection."""
+    with WaitingSite(tmp_path, "generated") as site:
+        site.start(servers=("a", "b"), page_cookie="p")
+        site.applications["b"].closes = closes
+        assert get(site, Cookie="p=b") == (server, set())

@@ -100,6 +100,8 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(self.rfile.readline())
         elif self.path.endswith("/hang"):
             self.rfile.read()
+        elif self.server.application.closes:
+            self.server.application.closes -= 1
         elif not self.path.endswith("/close"):
             head = (
                 f"HTTP/1.1 {self.headers.get('Reply-Status', 200)} OK",
@@ -120,6 +122,7 @@ class Application:
     def __init__(self):
         self.port = free_port()
         self.requests = []
+        self.closes = 0  # how many of the next requests have their connection closed without a response
         self.tls = None  # the context for the next start
         self._server = None
 

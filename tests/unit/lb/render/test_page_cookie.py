@@ -24,7 +24,7 @@ def lines_of(config, backend):
 def lines_without_page_rules(config, backend):
     for_old_workers = use_server_rule(backend, PAGE_SERVER), use_server_rule(backend)
     lines = (line.replace(*for_old_workers) for line in lines_of(config, backend))
-    return [line for line in lines if "lb_page" not in line]
+    return [line for line in lines if "lb_page" not in line and line != "option redispatch -1"]
 
 
 @pytest.mark.parametrize("general", [{}, WAITS])
@@ -34,6 +34,24 @@ def test_key_adds_only_its_own_rules_and_no_affinity(general):
         assert lines_without_page_rules(with_key, name) == lines_without_page_rules(without, name)
     assert affinity_of(with_key.proxies["api"]) is Affinity.NONE
     assert read_traits(with_key, "api").has_sessions
+
+
+@pytest.mark.parametrize(
+    ("own", "general", "expected"),
+    [
+        (PAGE, WAITS, ["1", "-1"]),
+        ({}, WAITS, ["1"]),
+        (PAGE, {}, ["1"]),
+        (PAGE | {"lines": ("default-server fall 9",)}, WAITS, ["1"]),
+        (PAGE | {"lines": ("retry-on all-retryable-errors",)}, WAITS, ["1"]),
+        (PAGE | {"lines": ("balance source",)}, WAITS, ["1", "-1"]),
+        (PAGE, WAITS | {"defaults_lines": ("option redispatch 2",)}, ["1", "2"]),
+        (PAGE, WAITS | {"defaults_lines": ("no option redispatch",)}, ["1", "redispatch"]),
+    ],
+)
+def test_file_is_retried_at_its_server_only_if_that_delays_no_failover(own, general, expected):
+    lines = lines_of(generated(own, **general), "api")
+    assert [line.split()[-1] for line in lines if "option redispatch" in line] == expected
 
 
 @pytest.mark.parametrize(
