@@ -149,6 +149,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# The script removes this header, ID,SERVER. SERVER carries the cookie of a `cookie` line, if any,"
     yield "# to the second pass."
     yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
+    yield "# gossip-lb has chosen a stick counter that your own lines do not use."
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 
 
