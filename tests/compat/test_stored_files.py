@@ -100,6 +100,7 @@ def test_a_tags_file_has_its_tags(version, more):
         ("cc2239a", (4, 0, 5)),
         ("f37d215", (8, 0, 5)),
         ("f3d4ed0", (6, 0, 5)),
+        ("76e3c7a", (5, 0, 14)),
     ],
 )
 def test_the_agent_files_of_a_release_open(version, clocks, tmp_path):

@@ -23,10 +23,11 @@ RELEASES = (
     "cc2239a",
     "f37d215",
     "f3d4ed0",
+    "76e3c7a",
 )
 """The commits of all releases, the oldest first."""
 LAST_RELEASE = RELEASES[-1]
-LAST_VERSION = "0.10.0"
+LAST_VERSION = "0.11.0"
 LAST_README_SITE = ROOT / f"tests/compat/files/readme-{LAST_RELEASE}"
 """The files that the last release's README tells its readers to save."""
 

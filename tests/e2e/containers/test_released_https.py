@@ -198,7 +198,7 @@ def test_released_readme_site_upgrades_unchanged_and_then_changes_its_cookie(
         clients = Clients(host.address, authority, show, rig.on_switch)
         clients.wait_until_served(SHOP)
         with clients.during("today's script with the released images") as failures:
-            typed(DEPLOY.replace(" --check-assets", ""))  # which the agent of 0.10.0 lacks
+            typed(DEPLOY)
         assert not failures
         assert set(typed(VERSIONS).split()) == {LAST_VERSION}
 
