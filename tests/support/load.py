@@ -53,6 +53,7 @@ class Exchange:
     connected: float = inf  # when its connection was opened, if other requests share the connection
     server: str = ""  # if a response named it
     body: bytes = b""
+    location: str = ""  # of a redirect
     problem: str = ""  # an HTTP status other than 200, or what happened instead of a response
 
 
@@ -147,6 +148,7 @@ async def _receive(
         elif isinstance(event, h11.Response):
             status, headers = event.status_code, dict(event.headers)
             exchange.server = headers.get(b"x-server", headers.get(b"server", b"")).decode()
+            exchange.location = headers.get(b"location", b"").decode()
             for cookie in (value for name, value in event.headers if name == b"set-cookie"):
                 name, _, value = cookie.decode().partition(";")[0].partition("=")
                 cookies[name] = value

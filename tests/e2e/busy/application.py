@@ -28,28 +28,41 @@ PING, PONG = b"\x89\x80\0\0\0\0", b"\x8a\0"
 WEBSOCKET_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
-async def respond(name, workers, reader, writer):
+def head_sender(name, writer):
+    """Return a function that sends the head of a response from the server `name`."""
+
     def send_head(status, *headers):
         writer.write("\r\n".join((f"HTTP/1.1 {status}", f"X-Server: {name}", *headers, "", "")).encode())
 
+    return send_head
+
+
+async def hold_websocket(head, send_head, reader, writer):
+    key = re.search(rb"(?i)sec-websocket-key: (\S+)", head)[1]
+    accept = b64encode(sha1(key + WEBSOCKET_GUID, usedforsecurity=False).digest()).decode()
+    send_head("101 OK", "Connection: Upgrade", "Upgrade: websocket", f"Sec-WebSocket-Accept: {accept}")
+    while await reader.readexactly(len(PING)):
+        writer.write(PONG)
+
+
+async def hold_event_stream(send_head, reader, writer):
+    send_head("200 OK", "Content-Type: text/event-stream", "Transfer-Encoding: chunked")
+    while not reader.at_eof():
+        await asyncio.sleep(EVENT_INTERVAL)
+        writer.write(b"2\r\n:\n\r\n")
+        await writer.drain()
+
+
+async def respond(name, workers, reader, writer):
+    send_head = head_sender(name, writer)
     head = await reader.readuntil(b"\r\n\r\n")
     if length := re.search(rb"(?i)content-length: (\d+)", head):
         await reader.readexactly(int(length[1]))
     match head.split()[1]:
         case b"/ws":
-            key = re.search(rb"(?i)sec-websocket-key: (\S+)", head)[1]
-            accept = b64encode(sha1(key + WEBSOCKET_GUID, usedforsecurity=False).digest()).decode()
-            send_head(
-                "101 OK", "Connection: Upgrade", "Upgrade: websocket", f"Sec-WebSocket-Accept: {accept}"
-            )
-            while await reader.readexactly(len(PING)):
-                writer.write(PONG)
+            await hold_websocket(head, send_head, reader, writer)
         case b"/events":
-            send_head("200 OK", "Content-Type: text/event-stream", "Transfer-Encoding: chunked")
-            while not reader.at_eof():
-                await asyncio.sleep(EVENT_INTERVAL)
-                writer.write(b"2\r\n:\n\r\n")
-                await writer.drain()
+            await hold_event_stream(send_head, reader, writer)
         case b"/healthz":
             send_head("200 OK", "Content-Length: 0")
         case b"/echo":

@@ -21,8 +21,9 @@ UPGRADE = (
 class Streams:
     """`count` streams that are open during the `with` block. Half of the streams are WebSockets."""
 
-    def __init__(self, address, port, count, tls=None, host=HOST_NAME):
+    def __init__(self, address, port, count, tls=None, host=HOST_NAME, prefix=""):
         self._endpoint, self._count, self._tls, self._host = (address, port), count, tls, host
+        self._prefix = prefix
 
     def __enter__(self):
         raise_descriptor_limit()
@@ -47,9 +48,8 @@ class Streams:
         if self._tls:
             stream = self._tls.wrap_socket(stream, server_hostname=self._host)
         self._sockets.enter_context(stream)
-        stream.sendall(
-            "\r\n".join((f"GET {path} HTTP/1.1", f"Host: {self._host}", *headers, "", "")).encode()
-        )
+        lines = f"GET {self._prefix}{path} HTTP/1.1", f"Host: {self._host}", *headers, "", ""
+        stream.sendall("\r\n".join(lines).encode())
         head = stream.recv(CHUNK)
         assert head.startswith(b"HTTP/1.1 " + status), head
         return stream

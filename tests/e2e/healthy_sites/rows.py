@@ -1,0 +1,195 @@
+"""The rows of the table: healthy sites that look like a fault to some guard."""
+
+import sys
+from collections.abc import Callable
+from enum import StrEnum
+from typing import NamedTuple
+from urllib.parse import urlsplit
+
+from tests.e2e.busy.streams import Streams
+from tests.e2e.busy.trial import HTTPS
+from tests.e2e.departures.grid import Cookie
+from tests.support.load import HOST_NAME, Http, Traffic
+from tests.support.site import APPLICATION_PORT
+
+COOKIE_NAME = "gossip_server"
+DATABASE_PORT = 3306
+
+
+class Event(StrEnum):
+    REDEPLOY = "redeploy"  # of the running release
+    ROLLBACK = "rollback"  # after a deploy that has failed
+    JOIN = "join"
+    RELOAD = "reload"
+    CRASHED_AGENT = "crashed_agent"
+    # The others happen only to a row that names them.
+    VANISHED_HOST = "vanished_host"
+    UNRELATED_FILE = "unrelated_file"  # is written into the directory of a ``ca-file``
+
+
+COMMON_EVENTS = Event.REDEPLOY, Event.ROLLBACK, Event.JOIN, Event.RELOAD, Event.CRASHED_AGENT
+
+
+class Case(NamedTuple):
+    event: Event = Event.REDEPLOY
+    cookie: Cookie = Cookie.NONE
+    ejects: bool = False
+
+
+class StandIn(NamedTuple):
+    """An application of `stand_ins`. A real application has the same methods."""
+
+    name: str
+    health_check = "/healthz"
+
+    def prepare(self, _site):
+        """Set up what all hosts share."""
+
+    def command(self, host, port):
+        """Return the shell command that runs the release in the variable RELEASE on `host`."""
+        return f"{sys.executable} -S -m tests.e2e.healthy_sites.server {self.name} {host.address} {port}"
+
+    def streams(self, row, address, port, tls):
+        """Return the open connections of a ``with`` block. They have the method `count_closed`."""
+        if row.has_database:
+            return Streams(address, DATABASE_PORT, 2)
+        return Streams(address, port, 2, tls, prefix=urlsplit(row.url).path.removesuffix("/"))
+
+    def count_unfinished(self, host):
+        """Return how many connections to the application have ended without a request or a handshake."""
+        path = host.folder / "unfinished"
+        return path.stat().st_size if path.exists() else 0
+
+
+class Row(NamedTuple):
+    """A site. The texts are parts of lb.toml."""
+
+    application: StandIn
+    lb: str = ""
+    routes: str = '"*" = "web"'
+    backend: str = ""  # the keys of the backend web
+    tables: str = ""
+    url: str = f"http://{HOST_NAME}/"  # where visitors begin
+    headers: tuple[tuple[str, str], ...] = ()  # of their requests
+    port: int = APPLICATION_PORT
+    hosts: int = 2
+    other_backend: str = ""  # the name of a backend whose one host runs `stand_ins.other_backend`
+    has_database: bool = False  # each host also has a TCP service, on its next port
+    visits: float = 10  # per second
+    absence_seconds: float = 30  # of a crashed agent. A vanished host would lose its streams in that time
+    traffic: Callable[[], list[Traffic]] = list  # more requests
+    slow_traffic: Callable[[], list[Traffic]] = list  # requests that are slow by design, and begin later
+    hardest: Case = Case()  # the case that is most likely to harm the site
+    is_quick: bool = True  # the hardest case waits for no timer, so `make test` runs it
+
+
+def work():
+    """Keep three hosts with four workers 30% busy."""
+    return [Traffic("work", 36, Http(path="/work"))]
+
+
+def polls():
+    return [Traffic("poll", 4, Http(path="/poll/22", cookies={}))]
+
+
+def gathered_polls():
+    """A rolling deploy leaves all sticky clients on one server."""
+    return [Traffic("poll", 10, Http(path="/poll/6", cookies={COOKIE_NAME: "web-2"}))]
+
+
+def gathered_uploads():
+    return [Traffic("upload", 3, Http("POST", upload_seconds=25, cookies={COOKIE_NAME: "web-2"}))]
+
+
+PLAIN = StandIn("plain")
+STRIPPED = {
+    "routes": '"/api" = "web"',
+    "backend": r"lines = ['http-request replace-path ^/api(/|$)(.*) /\2']",
+    "url": f"http://{HOST_NAME}/api/",
+}
+STATIC_BACKEND = {"routes": '"*" = "web"\n"/static" = "static"', "other_backend": "static"}
+SECURE = {"tables": HTTPS, "url": f"https://{HOST_NAME}/"}
+WARMING = {"hosts": 3, "visits": 2, "traffic": work, "hardest": Case(ejects=True), "is_quick": False}
+GATHERED = {"visits": 1, "hardest": Case(Event.RELOAD, Cookie.STICKY), "is_quick": False}
+
+REGRESSIONS = {
+    "port-80": Row(StandIn("canonical_host"), port=80),
+    "stripped-prefix-and-language": Row(StandIn("language_with_prefix"), **STRIPPED),
+    "login-needs-host": Row(StandIn("login_needs_host")),
+    "session-steps": Row(StandIn("session_steps")),
+    "warm-up": Row(StandIn("warms_up"), **WARMING),
+    "database": Row(
+        PLAIN,
+        tables=f'[lb.backend.db]\ntcp_listen = ["{{address}}:{DATABASE_PORT}"]\n'
+        f'lines = ["option httpchk GET /healthz", "default-server port {APPLICATION_PORT}"]',
+        has_database=True,
+        hardest=Case(Event.CRASHED_AGENT),
+    ),
+    "long-connect-timeout": Row(
+        PLAIN,
+        backend='timeout_connect = "30s"',
+        hosts=3,
+        hardest=Case(Event.VANISHED_HOST),
+        is_quick=False,
+    ),
+    "gathered-polls": Row(PLAIN, slow_traffic=gathered_polls, **GATHERED),
+}
+"""The sites that version 0.10.0 does not harm, and that 0.11.0 harms in their hardest case."""
+
+MANUAL = {
+    "readme": Row(PLAIN, hardest=Case(cookie=Cookie.PAGE)),
+    "routed-host": Row(StandIn("allowed_hosts"), routes=f'"{HOST_NAME}" = "web"'),
+    "wildcard-host": Row(
+        StandIn("allowed_hosts"),
+        routes='"*.example.com" = "web"',
+        backend=f'health_check_host = "{HOST_NAME}"',
+    ),
+    "routed-path": Row(
+        StandIn("below_prefix"), routes=f'"{HOST_NAME}/shop" = "web"', url=f"http://{HOST_NAME}/shop/"
+    ),
+    "redirected-host": Row(
+        StandIn("allowed_hosts"),
+        routes=f'"www.example.com" = "http://{HOST_NAME}"\n"{HOST_NAME}" = "web"',
+        url="http://www.example.com/",
+    ),
+    "stripped-prefix": Row(StandIn("links_with_prefix"), **STRIPPED),
+    "static-backend": Row(StandIn("without_files"), **STATIC_BACKEND),
+    "https": Row(StandIn("https_only"), routes=f'"{HOST_NAME}" = "web"', **SECURE),
+    "https-at-a-proxy": Row(StandIn("https_only"), headers=(("X-Forwarded-Proto", "https"),)),
+}
+"""Each route and recipe of the manual that changes a path, a Host or the scheme."""
+
+OTHERS = {
+    "public-links": Row(StandIn("public_links")),
+    "rewritten-host": Row(
+        StandIn("files_need_host"), backend='lines = ["http-request set-header Host tenant.internal"]'
+    ),
+    "trusts-only-haproxy": Row(StandIn("trusts_only_haproxy"), routes=f'"{HOST_NAME}" = "web"', **SECURE),
+    "static-backend-and-own-script": Row(StandIn("with_one_own_script"), **STATIC_BACKEND),
+    "external-login": Row(
+        StandIn("external_login"), routes='"*" = "web"\n"/auth" = "auth"', other_backend="auth"
+    ),
+    "forgotten-script": Row(StandIn("forgotten_script"), hardest=Case(Event.ROLLBACK)),
+    "single-page": Row(StandIn("single_page")),
+    "type-from-haproxy": Row(
+        StandIn("untyped_module"),
+        backend='lines = ["http-response replace-header Content-Type .*octet-stream text/javascript"]',
+    ),
+    "quirks-mode": Row(StandIn("quirks_mode")),
+    "entity-in-query": Row(StandIn("entity_in_query")),
+    "unused-imports": Row(StandIn("unused_imports")),
+    "protected-files": Row(StandIn("protected_files")),
+    "slow-page-with-prefix": Row(StandIn("slow_with_prefix"), is_quick=False, **STRIPPED),
+    "cold-cache": Row(StandIn("fills_its_cache"), **WARMING),
+    "gathered-uploads": Row(PLAIN, slow_traffic=gathered_uploads, **GATHERED),
+    "polls-begin": Row(PLAIN, visits=1, slow_traffic=polls, hardest=Case(Event.JOIN), is_quick=False),
+    "directory-of-authorities": Row(
+        PLAIN,
+        tables=HTTPS.replace('"]', ' verify optional ca-file {folder}/authorities"]', 1),
+        url=SECURE["url"],
+        hardest=Case(Event.UNRELATED_FILE),
+        is_quick=False,
+    ),
+}
+
+ROWS = REGRESSIONS | MANUAL | OTHERS

@@ -1,0 +1,61 @@
+"""No guard harms a healthy site. To see the table of a release, name its commit in ``TABLE_RELEASE``."""
+
+import os
+
+import pytest
+
+from tests.e2e.departures.grid import Cookie, all_pairs
+from tests.e2e.healthy_sites.rows import COMMON_EVENTS, REGRESSIONS, ROWS, Case, Event
+from tests.e2e.healthy_sites.trial import VERSION_0_10, VERSION_0_11, Cell, Trial
+from tests.e2e.lb.namespace import run_in_namespace
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.timeout(400)]
+
+RELEASE = os.environ.get("TABLE_RELEASE")
+VALUES = {
+    "row": tuple(ROWS),
+    "event": COMMON_EVENTS,
+    "cookie": (Cookie.NONE, Cookie.PAGE, Cookie.STICKY),
+    "ejects": (False, True),
+}
+HARDEST_CELLS = [Cell(name, row.hardest) for name, row in ROWS.items()]
+PAIRWISE_CELLS = [Cell(values.pop("row"), Case(**values)) for values in all_pairs(VALUES)]
+
+
+def each_cell(cells):
+    return pytest.mark.parametrize(
+        "cell", [pytest.param(cell, marks=needs_of(cell)) for cell in cells], ids=str
+    )
+
+
+def needs_of(cell):
+    if cell.case.event is Event.VANISHED_HOST:
+        return pytest.mark.needs("netns", "iptables")
+    return pytest.mark.needs("root") if ROWS[cell.row].port < 1024 else ()
+
+
+def harm_in(site, cell, release):
+    if cell.case.event is Event.VANISHED_HOST:
+        arguments = filter(None, (str(cell), release))
+        return run_in_namespace("tests.e2e.healthy_sites.trial", site.folder, *arguments)
+    return Trial(site, ROWS[cell.row], cell.case, release).run()
+
+
+@each_cell(cell for cell in HARDEST_CELLS if ROWS[cell.row].is_quick)
+def test_hardest_case_does_no_harm(site, cell):
+    assert Trial(site, ROWS[cell.row], cell.case, RELEASE, is_quick=True).run() == {}
+
+
+@pytest.mark.soak
+@each_cell(dict.fromkeys(HARDEST_CELLS + PAIRWISE_CELLS))
+def test_no_event_does_harm(site, cell, show):
+    show(harm := harm_in(site, cell, RELEASE))
+    assert harm == {}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("release", "is_harmed"), [(VERSION_0_10, False), (VERSION_0_11, True)])
+@each_cell(cell for cell in HARDEST_CELLS if cell.row in REGRESSIONS)
+def test_table_finds_the_regressions_of_version_0_11(site, cell, release, is_harmed, show):
+    show(harm := harm_in(site, cell, release))
+    assert bool(harm) is is_harmed
