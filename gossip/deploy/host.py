@@ -8,13 +8,12 @@ from collections.abc import Collection, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple, Protocol
 
+from gossip.deploy.page import Page
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
 
 PRESENT = ("alive", "leaving")
 """The statuses of a member that responds to queries."""
-REDIRECT_LOOP = "redirects in a loop"
-"""The words by which a later command recognises a loop in a failed hold, whose reason is only text."""
 
 Headers = Mapping[str, str]
 
@@ -53,11 +52,10 @@ class ClusterView(NamedTuple):
 
 
 class CheckScope(Enum):
-    """How much of a page a probe judges. Each scope includes the previous scopes."""
+    """How much of a page a probe loads. Each scope includes the previous scopes."""
 
     FIRST_RESPONSE = auto()
     REDIRECTS = auto()
-    AMBIGUOUS_LOOPS = auto()  # a redirect loop fails even if a working site could show it to its own host
     ASSETS = auto()
 
 
@@ -67,6 +65,7 @@ class ProbeResult(NamedTuple):
     problem: str = ""  # why it is not ready
     warning: str = ""  # why its readiness is doubtful
     has_timed_out: bool = False
+    page: Page | None = None  # what has followed a passing first status; it may still fail the check
 
     def advice(self, flag: str) -> str:
         """Return the end of an error message. `flag` sets the command's timeout."""
@@ -112,6 +111,10 @@ class DeployHost(Protocol):
 
     def log(self, text: str) -> None:
         """Show the operator one line."""
+        ...
+
+    def note_wait(self, text: str) -> None:
+        """Take the line that says what the command waits for, and show it whenever the output has paused."""
         ...
 
     def warn(self, warning: DeployWarning) -> None:

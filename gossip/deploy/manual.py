@@ -9,6 +9,7 @@ A service stays out of rotation as long as any hold covers it. A deploy has its 
 
 from contextlib import suppress
 
+from gossip.deploy.checks import Checks
 from gossip.deploy.host import AgentLostError, DeployHost, Interrupted
 from gossip.deploy.joined import blocking_join_problem
 from gossip.deploy.outcome import FAILURES, DeployOutcome, Options, Result, RolloutError, as_error
@@ -82,7 +83,6 @@ async def undrain(host: DeployHost, options: Options) -> DeployOutcome:
     error = None
     try:
         await _choose_for_undrain(steps)
-        await steps.learn_check_headers()
         message = await _bring_back(steps)
     except FAILURES as failure:
         error = as_error(failure, Result.UNCONFIRMED)
@@ -134,11 +134,12 @@ async def _end_waiting_deploys(steps: Steps) -> None:
 
 
 async def _bring_back(steps: Steps) -> str:
-    options = steps.options
+    options, checks = steps.options, Checks(steps)
+    await checks.learn_headers()
     deadline = steps.host.now() + options.up_timeout
     unready = list(steps.targets)
     while unready:
-        ready = unready if options.no_wait else await steps.wait_for_ready(unready, deadline)
+        ready = unready if options.no_wait else await checks.wait_for_ready(unready, deadline)
         await _release(steps, ready)
         unready = [target for target in unready if target not in ready]
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]

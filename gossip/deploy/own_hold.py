@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.host import AgentLostError, ClusterView, DeployHost
 from gossip.deploy.outcome import Result, RolloutError
+from gossip.drain.baselines import Baseline, baseline_tags, with_baselines
 from gossip.drain.holds import REASON, Hold, Phase, Target, holds_in, with_holds
 from gossip.drain.protocol import out_name
 from gossip.drain.releases import with_release
@@ -32,11 +33,13 @@ class OwnHold:
     Attributes:
         hold: the hold as it was last published. None before the first time and after its end.
         has_tag: False if the tags have no room for the hold. Only the services' tags are renamed then.
+        baselines: what each change of the tags stores, if the tags have room.
     """
 
     def __init__(self, host: DeployHost) -> None:
         self.hold: Hold | None = None
         self.has_tag = True
+        self.baselines: Mapping[Target, Baseline] = {}
         self._host = host
         self._connection: int | None = None
 
@@ -54,13 +57,18 @@ class OwnHold:
                     await self._change(view.me.tags, self._tags_with(view.me.tags, self.hold))
                     # With the first read's connection, the next call notices a further restart.
                     view = (await self._host.view())._replace(connection=view.connection)
-            except AgentLostError:
-                if self._host.now() >= deadline:
-                    raise
-                await self._host.sleep(RECONNECT_INTERVAL)
+            except AgentLostError as error:
+                await self._wait_for_agent(error, deadline)
             else:
                 self._connection = view.connection
                 return view
+
+    async def _wait_for_agent(self, error: AgentLostError, deadline: float) -> None:
+        """Wait until the next attempt is due, or raise `error` after the `deadline`."""
+        if self._host.now() >= deadline:
+            raise error
+        self._host.note_wait(f"still waiting for this host's agent ({error})")
+        await self._host.sleep(RECONNECT_INTERVAL)
 
     def require_hold(self, view: ClusterView) -> None:
         """Raise `RolloutError` if an operator has removed the hold with ``gossip undrain --force``."""
@@ -98,16 +106,14 @@ class OwnHold:
             tags = (await self.view()).me.tags
             with_hold = self._tags_with(tags, hold, replacing, targets)
             with_releases = self._with_releases(with_hold, replacing, targets, installed)
-            wanted = self._with_service_names(with_releases, targets)
+            wanted = with_baselines(self._with_service_names(with_releases, targets), self.baselines)
             if self.hold is None:
                 # If the change is interrupted, the agent may have the hold, and the cleanup must remove it.
                 self.hold = hold
             try:
                 await self._change(tags, wanted)
-            except AgentLostError:
-                if self._host.now() >= deadline:
-                    raise
-                await self._host.sleep(RECONNECT_INTERVAL)
+            except AgentLostError as error:
+                await self._wait_for_agent(error, deadline)
             else:
                 self.hold = hold
                 return
@@ -154,6 +160,8 @@ class OwnHold:
     async def _change(self, tags: Tags, wanted: Tags) -> None:
         if not _fits(wanted):
             wanted = _without_reasons(wanted)
+        if not _fits(wanted):
+            wanted = _without_baselines(wanted)
         changed = {tag: value for tag, value in wanted.items() if tags.get(tag) != value}
         deleted = [tag for tag in tags if tag not in wanted]
         if changed or deleted:
@@ -166,7 +174,7 @@ class OwnHold:
 def has_room(tags: Tags, hold: Hold) -> bool:
     """Return whether `hold` and its release fit next to `tags`, in all phases of the hold."""
     longest = replace(hold, phase=Phase.DRAINING, claim=LONGEST_CLAIM, keeps_serving=True)
-    needed = _without_reasons(with_holds(tags, [*holds_in(tags), longest]))
+    needed = _without_baselines(_without_reasons(with_holds(tags, [*holds_in(tags), longest])))
     return _fits(needed) and _fits(with_release(needed, hold.targets, hold.release))
 
 
@@ -174,6 +182,12 @@ def _without_reasons(tags: Tags) -> dict[str, str]:
     """Return `tags` without the reasons of failed deploys, which give way to anything else."""
     reasons = {tag for hold in holds_in(tags) for tag in hold.tags if tag.startswith(REASON)}
     return {tag: value for tag, value in tags.items() if tag not in reasons}
+
+
+def _without_baselines(tags: Tags) -> dict[str, str]:
+    """Return `tags` without the baselines, which give way to the holds and the releases."""
+    baselines = baseline_tags(tags)
+    return {tag: value for tag, value in tags.items() if tag not in baselines}
 
 
 def _fits(tags: Tags) -> bool:

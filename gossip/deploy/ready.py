@@ -17,6 +17,7 @@ from contextlib import suppress
 from msgspec import Struct
 
 from gossip.deploy.balancers import IDLE_INTERVAL, known_balancers
+from gossip.deploy.checks import Checks
 from gossip.deploy.host import AgentLostError, CheckScope, ClusterView, DeployHost
 from gossip.deploy.outcome import Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold
@@ -46,7 +47,7 @@ class Probe(Struct, frozen=True):
 
     address: str
     port: int
-    paths: tuple[str, ...]  # as `Steps.checks_of` returns them
+    paths: tuple[str, ...]  # as `Checks.paths_of` returns them
     headers: dict[str, str]
 
 
@@ -72,7 +73,8 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
         return Confirmation(f"load balancer {view.me.name} has joined the cluster")
     steps = await Steps.begin(host, options)
     steps.enter("check")
-    await _wait_for_services(steps, deadline)
+    checks = Checks(steps)
+    await _wait_for_services(steps, checks, deadline)
     is_new_container = options.replacement is not None
     if is_new_container:
         await _end_unchecked_hold(steps)
@@ -86,7 +88,7 @@ async def ready(host: DeployHost, options: Options) -> Confirmation:
     if is_new_container and _unchecked_hold(me.tags, steps.targets):
         raise RolloutError(Result.UNHEALTHY, "the agent has restarted since the check: see its log")
     probes = tuple(
-        Probe(*endpoint, steps.checks_of(target), steps.check_headers.get(target, {}))
+        Probe(*endpoint, checks.paths_of(target), checks.headers.get(target, {}))
         for target in steps.targets
         for endpoint in endpoints(me.tags, me.host, [target])
     )
@@ -152,6 +154,7 @@ async def _wait_for_cluster(host: DeployHost, options: Options, deadline: float)
             return view
         if host.now() >= deadline:
             raise RolloutError(Result.UNCONFIRMED, problem)
+        host.note_wait(f"start: still waiting for the cluster ({problem})")
         await host.sleep(PROBE_INTERVAL)
 
 
@@ -169,23 +172,25 @@ async def _wait_for_backends(host: DeployHost, name: str) -> None:
         await host.sleep(IDLE_INTERVAL)
 
 
-async def _wait_for_services(steps: Steps, deadline: float) -> None:
+async def _wait_for_services(steps: Steps, checks: Checks, deadline: float) -> None:
     """Wait until the agent advertises the services, and they pass the local check."""
     while not steps.targets:
         try:
             await steps.choose()
         except ConfigError as error:  # the agent advertises a labelled container only once it is healthy
             steps.targets = ()
+            problem = str(error).partition(". ")[0]
             if steps.host.now() >= deadline:
-                raise RolloutError(Result.UNHEALTHY, str(error).partition(". ")[0]) from None
+                raise RolloutError(Result.UNHEALTHY, problem) from None
+            steps.note_wait(f"the services ({problem})")
             await steps.host.sleep(PROBE_INTERVAL)
     expects_hold = steps.options.replacement is not None and steps.options.check
     if expects_hold and not _unchecked_hold((await steps.own.view()).me.tags, steps.targets):
         steps.warn("this container was not drained at its start, so it serves clients before its check")
-    await steps.learn_check_headers()
+    await checks.learn_headers()
     unready = list(steps.targets)
     while unready:
-        passed = await steps.wait_for_ready(unready, deadline, "--wait")
+        passed = await checks.wait_for_ready(unready, deadline, "--wait")
         unready = [target for target in unready if target not in passed]
 
 

@@ -5,23 +5,14 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from gossip.deploy.balancers import ABSENT_AFTER, Balancers, Poll, script_balancers
-from gossip.deploy.host import (
-    REDIRECT_LOOP,
-    CheckScope,
-    ClusterView,
-    DeployHost,
-    DeployWarning,
-    MemberView,
-    ProbeResult,
-    Risk,
-)
+from gossip.deploy.host import ClusterView, DeployHost, DeployWarning, Risk
 from gossip.deploy.outcome import DeployOutcome, Options, Result, RolloutError
 from gossip.deploy.own_hold import OwnHold, has_room
 from gossip.deploy.soak import MAX_EXTENSION, Soak
 from gossip.drain.hold_query import HoldRequest, Question, Replacement, Report, Verdict
-from gossip.drain.holds import Hold, Kind, Phase, Target, advertised, holds_in
+from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in
 from gossip.drain.protocol import HOLD_VERSION, RELEASE_VERSION, SCRIPT_TIME, USE_VERSION
-from gossip.drain.targets import choose_targets, endpoints, no_such_service
+from gossip.drain.targets import choose_targets, no_such_service
 from gossip.errors import ConfigError
 
 YIELD_AFTER = 3.0
@@ -31,7 +22,6 @@ MIN_YIELD, MAX_YIELD = 1.0, 5.0
 JOIN_TIME = 5.0
 PROBE_INTERVAL = 0.2
 SOAK_INTERVAL = 0.5
-NOT_ADVERTISED = "the agent does not advertise this service"
 _DEFAULT_REASONS = {
     Verdict.PENDING: "not done yet",
     Verdict.NOT_MINE: "has no such server",
@@ -62,9 +52,6 @@ class Steps:
         self._still_busy: set[str] = set()  # the load balancers whose requests have outlasted the drain
         # Raises `RolloutError` if the command is no longer wanted. It is called until the drain is confirmed.
         self.require_wanted: Callable[[ClusterView], None] = own.require_hold
-        self.check_headers: dict[Target, dict[str, str]] = {}
-        self._tcp_targets: Sequence[Target] = ()  # get no HTTP request
-        self._worked_before: set[Target] = set()  # have passed ``--check`` before the deploy's command
         self._warnings: list[str] = []
         self._phase, self._phase_began = "", host.now()
         self._durations: dict[str, float] = {}
@@ -95,6 +82,16 @@ class Steps:
         if not subject or self._latest.get(subject) != text:
             self._latest[subject] = text
             self.host.log(f"{self._phase}: {subject}: {text}" if subject else f"{self._phase}: {text}")
+
+    def note_wait(self, what: str) -> None:
+        """Name `what` the command waits for from now on. The host shows it if the wait lasts."""
+        self.host.note_wait(f"{self._phase or 'start'}: still waiting for {what}")
+
+    async def _ask(self, poll: Poll, view: ClusterView) -> None:
+        """Send one round of `poll`."""
+        await poll.ask(view)
+        if poll.pending:
+            self.note_wait(reasons(poll.pending))
 
     def warn(self, text: str, risk: Risk | None = None, balancers: Collection[str] = ()) -> None:
         """Log a warning once, and add it to the outcome."""
@@ -134,16 +131,16 @@ class Steps:
         chosen = choose_targets(me.tags, me.host, self.options.services, self.options.role_tag)
         self.targets = tuple(dict.fromkeys(chosen.values()))
         if aliases := [named for named, target in chosen.items() if named != target]:
-            poll = await self._ask_about([target for target in self.targets if target.is_role])
+            poll = await self.ask_about([target for target in self.targets if target.is_role])
             backends = {backend for report in poll.reports.values() for backend in report.backends}
             if unknown := [named for named in aliases if named.service not in backends]:
                 raise no_such_service(unknown[0], sorted(backends))
 
-    async def _ask_about(self, targets: Iterable[Target]) -> Poll:
+    async def ask_about(self, targets: Iterable[Target]) -> Poll:
         """Return what the load balancers know about the servers of `targets`, after a limited wait."""
         poll, deadline = self.poll(Question.SERVERS, targets), self.host.now() + ABSENT_AFTER
         while poll.pending and self.host.now() < deadline:
-            await poll.ask(await self.own.view())
+            await self._ask(poll, await self.own.view())
         return poll
 
     async def new_hold(self, kind: Kind, phase: Phase) -> Hold:
@@ -196,7 +193,7 @@ class Steps:
 
     async def ask_to_start(self, poll: Poll) -> ClusterView:
         """Send one round of `poll`, and return the members. Raise `RolloutError` on a cancellation."""
-        await poll.ask(view := await self.held_view())
+        await self._ask(poll, view := await self.held_view())
         for report in poll.having(Verdict.CANCELLED).values():
             raise RolloutError(Result.CANCELLED, f"cancelled, because {report.reason}")
         return view
@@ -306,94 +303,11 @@ class Steps:
             text = f"going on without load balancer {names}: its HAProxy may still send requests here"
             self.warn(text, Risk.BALANCER_ABSENT, absent.keys())
 
-    async def probe(self, targets: Sequence[Target], deadline: float) -> dict[Target, ProbeResult]:
-        """Probe each of `targets` once, and return the results of those that are not ready."""
-        me = (await self.own.view(max(ABSENT_AFTER, deadline - self.host.now()))).me
-        results = {}
-        for target in targets:
-            share = (deadline - self.host.now()) / len(targets)  # a hung service leaves time for the others
-            results[target] = await self._probe_target(target, me, self.host.now() + share)
-        return {target: result for target, result in results.items() if result.problem}
-
-    async def wait_for_ready(
-        self, targets: Sequence[Target], deadline: float, flag: str = "--up-timeout"
-    ) -> list[Target]:
-        """Return the ready `targets` once there are any. Raise `RolloutError` at the `deadline` of `flag`."""
-        while True:
-            failed = await self.probe(targets, deadline)
-            if ready := [target for target in targets if target not in failed]:
-                return ready
-            for target, result in failed.items():
-                if self.host.now() >= deadline:
-                    waited = f" after {self.options.up_timeout:g} s" if self.options.up_timeout else ""
-                    raise HealthCheckError(f"{target.text}: {result.problem}{waited}{result.advice(flag)}")
-                self.say(f"waiting: {result.problem}", target.text)
-            await self.host.sleep(PROBE_INTERVAL)
-
-    async def _probe_target(self, target: Target, me: MemberView, deadline: float) -> ProbeResult:
-        found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
-        if not found and not (target.is_role and target.tag in advertised(me.tags)):
-            return ProbeResult(NOT_ADVERTISED)
-        scope = self._scope_of(target, me)
-        for endpoint in found:
-            for check in self.checks_of(target):
-                result = await self.host.probe(endpoint, check, headers, deadline - self.host.now(), scope)
-                if result.problem:
-                    return result
-                if result.warning:
-                    self.warn(result.warning)
-        return ProbeResult()
-
-    def _scope_of(self, target: Target, me: MemberView) -> CheckScope:
-        if self.options.check_assets:
-            return CheckScope.ASSETS
-        holds = (hold for hold in holds_in(me.tags) if hold.includes(target))
-        is_drained_for_loop = any(REDIRECT_LOOP in hold.reason for hold in holds)
-        if is_drained_for_loop or target in self._worked_before:
-            return CheckScope.AMBIGUOUS_LOOPS
-        return CheckScope.REDIRECTS
-
-    async def check_previous_release(self) -> None:
-        """Note which targets pass ``--check`` now. A later redirect loop is then the new release's fault."""
-        if not self.options.check or self.options.check_assets:
-            return
-        me = (await self.own.view()).me
-        self._worked_before = {target for target in self.targets if await self._passes_now(target, me)}
-
-    async def _passes_now(self, target: Target, me: MemberView) -> bool:
-        found, headers = endpoints(me.tags, me.host, [target]), self.check_headers.get(target, {})
-        for endpoint in found:
-            for check in self.checks_of(target):
-                result = await self.host.probe(endpoint, check, headers, 0.0, CheckScope.AMBIGUOUS_LOOPS)
-                if result.problem:
-                    return False
-        return bool(found)
-
-    def checks_of(self, target: Target) -> tuple[str, ...]:
-        """Return the paths to request from `target`. The path "" only opens a connection."""
-        if target in self._tcp_targets:
-            return ("",)
-        return self.options.check or ("",)
-
-    async def learn_check_headers(self) -> None:
-        """Ask how each target is checked, so that ``--check`` sends the same request, and only in HTTP."""
-        tcp_targets = []
-        for target in self.targets if self.options.check else ():
-            reports = (await self._ask_about([target])).having(Verdict.YES).values()
-            self.check_headers[target] = dict(next((r.check_headers for r in reports if r.check_headers), ()))
-            if any(report.is_tcp for report in reports):
-                tcp_targets.append(target)
-        # If all targets are in TCP mode, then --check can only be meant for them.
-        if 0 < len(tcp_targets) < len(self.targets):
-            self._tcp_targets = tcp_targets
-            names = ", ".join(target.label for target in tcp_targets)
-            self.say(f"--check is not sent to {names}: in TCP mode, an accepted connection is enough")
-
     async def poll_use(self, targets: Sequence[Target], deadline: float) -> Poll:
         """Return the reports on whether `targets` are in rotation, once all are final or at `deadline`."""
         poll = self.poll(Question.USE, targets)
         while True:
-            await poll.ask(await self.own.view(max(ABSENT_AFTER, deadline - self.host.now())))
+            await self._ask(poll, await self.own.view(max(ABSENT_AFTER, deadline - self.host.now())))
             self.log_reports(poll, "in rotation")
             if not poll.pending or self.host.now() >= deadline:
                 return poll
@@ -424,6 +338,7 @@ class Steps:
             if unhealthy := poll.having(Verdict.UNHEALTHY):
                 raise _unhealthy_error(f"the soak failed: {reasons(unhealthy)}", unhealthy.values())
             now = self.host.now()
+            self.note_wait(f"the end of the soak, in {ends - now:.0f} s" if now < ends else "more responses")
             why = soak.rejection()
             if not why and now >= ends + MAX_EXTENSION:
                 why = soak.final_rejection()

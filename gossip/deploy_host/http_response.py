@@ -12,6 +12,7 @@ from gossip.system.http_check import MAX_HEAD_BYTES
 
 MAX_PAGE_BYTES = 2 * 2**20
 """Bytes of a page that are read, both before and after its decompression."""
+_PAGE_TYPES = "text/html", "application/xhtml+xml"
 _GZIP_OR_ZLIB = zlib.MAX_WBITS | 32
 
 
@@ -19,10 +20,11 @@ _GZIP_OR_ZLIB = zlib.MAX_WBITS | 32
 class Response:
     """A response. Header names are in lower case."""
 
-    status: int
+    status: int  # 0 after a `failure`
     headers: list[tuple[str, str]] = field(default_factory=list)
-    html: str = ""  # the body, if it is HTML and was wanted
+    html: str = ""  # the body, if it may be HTML and was wanted
     is_complete: bool = False  # whether `html` is the whole body
+    failure: str = ""  # why there is no response, such as "fails: Connection reset by peer"
 
     def header(self, name: str) -> str:
         """Return the first value of a header, or ""."""
@@ -34,9 +36,23 @@ class Response:
         return 200 <= self.status < 300
 
     @property
+    def outcome(self) -> str:
+        """The result in a sentence about the request, such as "returns 404"."""
+        return self.failure or f"returns {self.status}"
+
+    @property
+    def media_type(self) -> str:
+        """The content type without its parameters, in lower case. Of several types, browsers use the last."""
+        values = ",".join(value for name, value in self.headers if name == "content-type")
+        types = (each.partition(";")[0].strip().lower() for each in reversed(values.split(",")))
+        return next((each for each in types if "/" in each), "")
+
+    @property
     def is_html(self) -> bool:
-        """Whether the content type is that of a page."""
-        return self.header("content-type").lower().startswith(("text/html", "application/xhtml+xml"))
+        """Whether the response is a page. Without a content type, a browser decides by the body."""
+        if not self.media_type:
+            return self.html.lstrip().startswith("<")
+        return self.media_type in _PAGE_TYPES
 
 
 def parse_response(status: int, chunks: Iterable[bytes], *, wants_html: bool) -> Response:
@@ -48,7 +64,8 @@ def parse_response(status: int, chunks: Iterable[bytes], *, wants_html: bool) ->
     for event in _events(chunks):
         if isinstance(event, h11.Response):
             response.headers = [(name.decode(), value.decode("latin-1")) for name, value in event.headers]
-            if not (wants_html and response.is_success and response.is_html):
+            may_be_html = response.media_type in ("", *_PAGE_TYPES)
+            if not (wants_html and response.is_success and may_be_html):
                 return response
         elif isinstance(event, h11.Data):
             body += event.data
@@ -90,5 +107,7 @@ def _decode(content: bytes, content_type: str) -> str:
     )
     if declared and not content.startswith(b"\xef\xbb\xbf"):
         with suppress(LookupError, ValueError):
-            return content.decode(declared[1], "replace")
+            text = content.decode(declared[1], "replace")
+            if "<" in text:  # an ASCII page may claim to be UTF-16, as the output of XSLT does
+                return text
     return content.decode("utf-8-sig", "replace")

@@ -1,55 +1,181 @@
-"""Finds the stylesheets and scripts that a browser requests from a page's host. This module does no I/O."""
+"""Finds the stylesheets and scripts that a page needs, as a browser does. This module does no I/O.
 
+A wrong finding would reject a good release, so whatever a browser might skip is left out.
+"""
+
+import json
 import re
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import Enum, auto
+from html import unescape
+from html.entities import html5
 from html.parser import HTMLParser
+from typing import NamedTuple
 
-from gossip.deploy_host.redirects import request_for
+from gossip.deploy_host.http_response import Response
+from gossip.deploy_host.redirects import host_of, request_for
 from gossip.system.http_check import CheckRequest
 
 _INERT = ("template", "noscript", "noframes", "textarea", "iframe", "xmp")
 """The elements whose content a browser with JavaScript does not load."""
-_SCRIPT_TYPE = re.compile(r"|module|(text|application)/(x-)?(java|ecma)script")
+_JAVASCRIPT = re.compile(
+    r"(text|application)/(x-)?(java|ecma)script|text/(javascript1\.[0-5]|jscript|livescript)"
+)
+_REFERENCE = re.compile(r"&(?:#[0-9]{1,9};?|#[xX][0-9a-fA-F]{1,8};?|([A-Za-z0-9]+[;=]?))")
+_STYLE_PRELUDE = re.compile(
+    r"""(?isx) \s+ | /\*.*?\*/ | @(?:charset|layer)\b[^;{]*;
+    | @import\s*+(?:url\(\s*+)?(?:"([^"]*)"|'([^']*)'|([^\s"')]+)\s*\))([^;{]*);?"""
+)
+"""One of the rules that may precede an ``@import``. Browsers ignore an ``@import`` after any other rule."""
+_MODULE_TOKEN = re.compile(
+    r"""(?sx) //[^\n]* | /\*.*?(?:\*/|\Z)
+    | `(?:\\.|[^`\\])*+`? | "(?:\\.|[^"\\\n])*+"? | '(?:\\.|[^'\\\n])*+'?
+    | (?<![\w$.])import\b[\w\s{},*$]{0,2000}+["']([^"'\n]{1,2000})["'](\s*(?:with|assert)\b)?"""
+)
+"""A static import, or a comment or string that may look like one."""
 
 
-def asset_requests(page: CheckRequest, html: str) -> list[CheckRequest]:
-    """Return one request for each asset in `html`, which is the response to `page`."""
+class Use(Enum):
+    """What a browser does with an asset. That decides which content types it accepts."""
+
+    SCRIPT = auto()
+    MODULE = auto()
+    STYLESHEET = auto()
+    QUIRKS_STYLESHEET = auto()  # of a page without the doctype of HTML5, which may be in quirks mode
+    OTHER = auto()
+
+
+class Link(NamedTuple):
+    """An asset on the page's own host."""
+
+    request: CheckRequest
+    use: Use
+
+    def accepts(self, response: Response) -> bool:
+        """Return whether browsers accept the content type of `response` for this asset."""
+        is_strict = response.header("x-content-type-options").lower() == "nosniff"
+        if self.use is Use.MODULE or (self.use is Use.SCRIPT and is_strict):
+            return _JAVASCRIPT.fullmatch(response.media_type) is not None
+        if self.use is Use.STYLESHEET and not is_strict:
+            return response.media_type in ("text/css", "")
+        if self.use in (Use.STYLESHEET, Use.QUIRKS_STYLESHEET) and is_strict:
+            return response.media_type == "text/css"
+        return True
+
+
+def find_links(page: CheckRequest, html: str) -> tuple[list[Link], list[str]]:
+    """Return the assets in `html`, which is the response to `page`, and the host of each external asset."""
     parser = _AssetParser()
-    parser.feed(html.replace("<![", "<! ["))  # a comment for browsers, but it can make the parser raise
-    requests = (request_for(link, page, base) for link, base in parser.links)
-    return list({each.path: each for each in requests if each is not None}.values())
+    # The parser decodes references in attributes as it does in text, and some make it raise. So does "<![".
+    parser.feed(html.replace("&", "&amp;").replace("<![", "<! ["))
+    links: dict[str, Link] = {}
+    other_hosts = []
+    for (url, base), use in parser.urls.items():
+        if request := request_for(url, page, base):
+            links.setdefault(request.path, Link(request, use))
+        elif host := host_of(url, page, base):
+            other_hosts.append(host)
+    return list(links.values()), other_hosts
 
 
 class _AssetParser(HTMLParser):
     def __init__(self) -> None:
         super().__init__()
-        self.links: list[tuple[str, str]] = []  # each with the base URL that applies to it
+        self.urls: dict[tuple[str, str], Use] = {}  # by the URL, and the base URL that applies to it
         self._base = ""
         self._open_inert: list[str] = []
+        self._stylesheet = Use.QUIRKS_STYLESHEET
+        self._has_content = False
+        self._inline = "", ""  # the tag and the type of the open element, if its text may import assets
+        self._import_map: dict[str, object] = {}
+
+    def handle_decl(self, decl: str) -> None:
+        if decl.lower().split() == ["doctype", "html"] and not self._has_content:
+            self._stylesheet = Use.STYLESHEET
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        self._has_content = True
         if tag in _INERT:
             self._open_inert.append(tag)
         if self._open_inert:
             return
-        # The first of two equal attributes counts, and browsers read a backslash in a URL as a slash.
-        attributes = {name: (value or "").strip().replace("\\", "/") for name, value in reversed(attrs)}
+        # The first of two equal attributes counts.
+        attributes = {name: _REFERENCE.sub(_decoded, value or "").strip() for name, value in reversed(attrs)}
+        kind = attributes.get("type", "").lower()
         if tag == "base" and not self._base:
-            self._base = attributes.get("href", "")
-        if link := _asset_link(tag, attributes).partition("#")[0]:
-            self.links.append((link, self._base))
+            self._base = attributes.get("href", "").replace("\\", "/")
+        elif tag == "link" and "disabled" not in attributes:
+            self._add_link(attributes)
+        elif tag == "script" and "src" in attributes:
+            self._add_script(attributes, kind)
+        else:
+            self._inline = tag, kind
 
     def handle_endtag(self, tag: str) -> None:
+        self._inline = "", ""
         if self._open_inert[-1:] == [tag]:
             self._open_inert.pop()
 
+    def handle_data(self, data: str) -> None:
+        self._has_content = self._has_content or not data.isspace()
+        text = data.replace("&amp;", "&")
+        match self._inline:
+            case "style", "" | "text/css":
+                for url in _style_imports(text):
+                    self._add(url, self._stylesheet)
+            case "script", "importmap":
+                with suppress(ValueError, LookupError, TypeError, RecursionError):
+                    self._import_map = dict(json.loads(text)["imports"]) | self._import_map
+            case "script", "module":
+                for specifier, has_attributes in _MODULE_TOKEN.findall(text):
+                    self._add(self._module_url(specifier), Use.OTHER if has_attributes else Use.MODULE)
 
-def _asset_link(tag: str, attributes: dict[str, str]) -> str:
-    """Return the URL of the stylesheet or script that an element needs, or ""."""
-    if tag == "script" and "nomodule" not in attributes:
-        is_executed = _SCRIPT_TYPE.fullmatch(attributes.get("type", "").lower())
-        return attributes.get("src", "") if is_executed else ""
-    if tag == "link" and "disabled" not in attributes:
-        relations = set(attributes.get("rel", "").lower().split())
-        if relations & {"stylesheet", "modulepreload"} and "alternate" not in relations:
-            return attributes.get("href", "")
-    return ""
+    def _add_link(self, attributes: dict[str, str]) -> None:
+        relations = attributes.get("rel", "").lower().split()
+        url = attributes.get("href", "")
+        if "stylesheet" in relations and "alternate" not in relations:
+            is_css = attributes.get("type", "").lower() in ("", "text/css")
+            self._add(url, self._stylesheet if is_css else Use.OTHER)
+        elif "modulepreload" in relations:
+            self._add(url, Use.MODULE if attributes.get("as", "script") == "script" else Use.OTHER)
+
+    def _add_script(self, attributes: dict[str, str], kind: str) -> None:
+        if "nomodule" in attributes:
+            return
+        if kind == "module":
+            self._add(attributes["src"], Use.MODULE)
+        elif not kind or _JAVASCRIPT.fullmatch(kind):
+            self._add(attributes["src"], Use.SCRIPT)
+
+    def _module_url(self, specifier: str) -> str:
+        """Return the URL that the import map gives to `specifier`, or "" if that is unknown."""
+        if specifier in self._import_map:
+            url = self._import_map[specifier]
+            return url if isinstance(url, str) else ""
+        directories = (specifier[: slash.end()] for slash in re.finditer("/", specifier))
+        mapped = max((each for each in directories if each in self._import_map), key=len, default="")
+        if mapped:
+            return self._module_url(mapped) + specifier.removeprefix(mapped)
+        return specifier if specifier.startswith(("/", "./", "../", "http:", "https:")) else ""
+
+    def _add(self, url: str, use: Use) -> None:
+        url = url.replace("\\", "/").partition("#")[0]  # browsers read a backslash as a slash
+        if url:
+            self.urls.setdefault((url, self._base), use)
+
+
+def _decoded(reference: re.Match[str]) -> str:
+    """Decode a reference in an attribute. A browser leaves ``&region=`` alone, although ``&reg`` is "®"."""
+    name = reference[1]
+    return unescape(reference[0]) if name is None or name in html5 else reference[0]
+
+
+def _style_imports(css: str) -> Iterator[str]:
+    """Yield the URLs that a stylesheet imports unconditionally."""
+    position = 0
+    while rule := _STYLE_PRELUDE.match(css, position):
+        position = rule.end()
+        *urls, conditions = rule.groups("")
+        if "supports(" not in conditions.lower():
+            yield from filter(None, urls)

@@ -1,92 +1,94 @@
-"""Judges a page as its visitor gets it: after its redirects, and with its assets. This module does no I/O."""
+"""Loads a page as its visitor does: with its redirects and its assets. This module does no I/O."""
 
 from collections.abc import Generator
+from itertools import pairwise
+from typing import TYPE_CHECKING
 
-from gossip.deploy.host import REDIRECT_LOOP, CheckScope, ProbeResult
+from gossip.deploy.host import CheckScope, ProbeResult
+from gossip.deploy.page import Asset, Page, RedirectFault, shown_path
 from gossip.deploy_host.http_response import Response
-from gossip.deploy_host.redirects import SCHEME_HEADER, Ending, LastHop, follow, request_for, scheme_of
+from gossip.deploy_host.redirects import MAX_REDIRECTS, SCHEME_HEADER, Ending, LastHop, follow, scheme_of
 from gossip.system.http_check import CheckRequest
-from gossip.text.phrases import shortened
+
+if TYPE_CHECKING:
+    from gossip.deploy_host.page_assets import Link
 
 MAX_ASSETS = 100
-MAX_SHOWN_PATH = 200
 
 PageCheck = Generator[CheckRequest, Response, ProbeResult]
 """Yields each request, receives its response, and returns the result."""
 
 
-def check_page(subject: str, request: CheckRequest, response: Response, scope: CheckScope) -> PageCheck:
-    """Judge the page whose first `response` is 2xx or 3xx. Each message begins with `subject`."""
+def check_page(page: Page, request: CheckRequest, response: Response, scope: CheckScope) -> PageCheck:
+    """Fill in `page`, whose first `response` is 2xx or 3xx."""
     last = yield from follow(request, response)
-    path, status = shown_path(last.request), last.response.status
+    path = shown_path(last.request.path)
     if last.ending is Ending.LOOP:
-        loop = f"{subject} {REDIRECT_LOOP} at {path}{_loop_advice(last)}"
-        return ProbeResult(warning=loop) if _is_loop_tolerated(request, last, scope) else ProbeResult(loop)
-    if status >= 500:
-        return ProbeResult(f"{subject} redirects to {path}, which returns {status}")
+        return _loop_result(page, request, last, scope)
+    if last.response.failure or last.response.status >= 500:
+        problem = f"redirects to {path}, which {last.response.outcome}"
+        return ProbeResult(page=page._replace(fault=RedirectFault.ERROR, problem=problem))
     if not last.response.is_success:  # another host or another backend may serve the page
-        doubt = f"{subject} returns the redirect {response.status}, which proves little"
-        return ProbeResult(warning=f"{doubt}: give --check a path that returns 200")
-    if scope is CheckScope.ASSETS and last.response.is_html:
-        return (yield from _check_assets(subject, last))
-    return ProbeResult()
+        doubt = f"{page.subject} returns the redirect {response.status}, which proves little"
+        return ProbeResult(warning=f"{doubt}: give --check a path that returns 200", page=page)
+    page = page._replace(path=last.request.path, is_html=last.response.is_html)
+    if scope is CheckScope.ASSETS and page.is_html:
+        return (yield from _load_assets(page, last))
+    return ProbeResult(page=page)
 
 
-def shown_path(request: CheckRequest) -> str:
-    """Return the path for a message. The query may hold a secret, or change with each attempt."""
-    return shortened(request.path.partition("?")[0], MAX_SHOWN_PATH)
+def _loop_result(page: Page, first: CheckRequest, last: LastHop, scope: CheckScope) -> ProbeResult:
+    fault, problem = _kind_of_loop(last), f"redirects in a loop at {shown_path(last.request.path)}"
+    if fault is RedirectFault.HTTPS_LOOP:
+        problem += f" (the application must trust {SCHEME_HEADER}, also from its own host)"
+        # If another proxy terminates TLS, a good release may begin to rely on that proxy's own header.
+        if scheme_of(first) == "http" and scope is not CheckScope.ASSETS:
+            return ProbeResult(warning=f"{page.subject} {problem}", page=page)
+    return ProbeResult(page=page._replace(fault=fault, problem=problem))
 
 
-def _is_loop_tolerated(first: CheckRequest, last: LastHop, scope: CheckScope) -> bool:
-    """Return whether visitors may get the page, although the check's `first` request has led to a loop."""
-    if scope is CheckScope.ASSETS:  # the assets cannot be checked without the page
-        return False
-    if _repeats_https_redirect(last) and scheme_of(first) == "http":
-        return True  # the site's own proxy may announce HTTPS with another header
-    if scope is CheckScope.AMBIGUOUS_LOOPS:
-        return False
-    if _repeats_https_redirect(last):
-        return True  # the application may trust the header only from the load balancers
-    # The application may redirect every path to a login page that another backend serves.
-    following = request_for(last.response.header("location"), last.request)
-    redirects_to_itself = following is not None and shown_path(following) == shown_path(last.request)
-    return redirects_to_itself and shown_path(last.request) != shown_path(first)
+def _kind_of_loop(last: LastHop) -> RedirectFault:
+    if scheme_of(last.request) == "https" and last.response.header("location").startswith("https:"):
+        return RedirectFault.HTTPS_LOOP
+    later_paths = last.paths[MAX_REDIRECTS // 2 :]  # the first redirects may have other reasons
+    if later_paths and all(len(path) < len(following) for path, following in pairwise(later_paths)):
+        return RedirectFault.GROWING_PATH
+    if last.paths[-1] == last.paths[-2] != last.paths[0]:
+        return RedirectFault.LOOP_AT_OTHER_PATH
+    return RedirectFault.LOOP
 
 
-def _repeats_https_redirect(last: LastHop) -> bool:
-    return scheme_of(last.request) == "https" and last.response.header("location").startswith("https:")
+def _load_assets(page: Page, document: LastHop) -> PageCheck:
+    from gossip.deploy_host.page_assets import find_links  # other checks need no HTML parser
+
+    links, other_hosts = find_links(document.request, document.response.html)
+    assets = []
+    for link in links[:MAX_ASSETS]:
+        response = yield link.request
+        last = yield from follow(link.request, response)
+        if last.ending is Ending.OTHER_HOST:
+            other_hosts += filter(None, [last.other_host])
+        else:
+            assets.append(Asset(link.request.path, _asset_problem(link, last)))
+    warning = ""
+    if len(links) > MAX_ASSETS:
+        warning = f"{page.subject} has {len(links)} assets: only {MAX_ASSETS} were checked"
+    elif not document.response.is_complete:
+        warning = f"{page.subject} was not read to its end, so some assets may be unchecked"
+    return ProbeResult(
+        warning=warning, page=page._replace(assets=tuple(assets), other_hosts=tuple(other_hosts))
+    )
 
 
-def _loop_advice(last: LastHop) -> str:
-    if _repeats_https_redirect(last):
-        return f" (the application must trust {SCHEME_HEADER}, also from its own host)"
-    return ""
-
-
-def _check_assets(subject: str, page: LastHop) -> PageCheck:
-    from gossip.deploy_host.page_assets import asset_requests  # other checks need no HTML parser
-
-    requests = asset_requests(page.request, page.response.html)
-    for request in requests[:MAX_ASSETS]:
-        response = yield request
-        last = yield from follow(request, response)
-        if problem := _asset_problem(last):
-            return ProbeResult(f"{subject} needs {shown_path(request)}, which {problem}")
-    if len(requests) > MAX_ASSETS:
-        return ProbeResult(warning=f"{subject} has {len(requests)} assets: only {MAX_ASSETS} were checked")
-    if not page.response.is_complete:
-        return ProbeResult(warning=f"{subject} was not read to its end, so some assets may be unchecked")
-    return ProbeResult()
-
-
-def _asset_problem(last: LastHop) -> str:
-    if last.ending is Ending.OTHER_HOST:
-        return ""
+def _asset_problem(link: "Link", last: LastHop) -> str:
+    response = last.response
     if last.ending is Ending.LOOP:
         return "redirects in a loop"
-    if not last.response.is_success:
-        return f"returns {last.response.status}"
+    if not response.is_success:
+        return response.outcome
     # The content type is not enough: a generated script often has its framework's default type.
-    if last.response.html.lstrip().startswith("<"):
-        return f"returns an HTML page with status {last.response.status}"
+    if response.html.lstrip().startswith("<"):
+        return f"returns an HTML page with status {response.status}"
+    if not link.accepts(response):
+        return f"browsers refuse with the content type {shown_path(response.media_type) or '(none)'}"
     return ""

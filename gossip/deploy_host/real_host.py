@@ -26,6 +26,7 @@ from gossip.deploy.host import (
 from gossip.deploy.outcome import NOT_CONFIRMED
 from gossip.deploy_host import service_probe
 from gossip.deploy_host.child_command import ChildCommand, is_output_closed
+from gossip.deploy_host.reminder import Reminder
 from gossip.drain.holds import owner_event
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
@@ -67,6 +68,7 @@ class RealHost:
         service_pid: int = 0,
     ) -> None:
         self._agent = agent
+        self._reminder = Reminder(self.log)
         self._hold_id = hold_id
         self._report = report
         self._command = command
@@ -78,6 +80,11 @@ class RealHost:
         self._advertised_host = ""
         self._connections = 0
         self._is_interrupted = False
+
+    def run(self, procedure: Coroutine[None, None, T]) -> T:
+        """Return the result of `procedure`, which uses this host."""
+        with self._reminder:
+            return run_blocking(procedure)
 
     def handle_signals(self) -> None:
         """Raise `Interrupted` on the first signal. While the command runs, pass signals on to it instead."""
@@ -107,7 +114,12 @@ class RealHost:
 
     def log(self, text: str) -> None:
         """Report a line, with the time of day and the seconds since the start."""
+        self._reminder.postpone()
         self._report(f"{time.strftime('%H:%M:%S')} {self.now() - self._began:5.1f}s  {one_line(text)}")
+
+    def note_wait(self, text: str) -> None:
+        """Report `text` whenever the output has paused, until the next call."""
+        self._reminder.text = text
 
     def warn(self, warning: DeployWarning) -> None:
         """Report a warning."""

@@ -9,9 +9,10 @@ from itertools import chain
 from typing import cast
 
 from gossip.deploy.host import CheckScope, Headers, ProbeResult
+from gossip.deploy.page import Page, shown_path
 from gossip.deploy.steps import PROBE_INTERVAL
 from gossip.deploy_host.http_response import Response, parse_response
-from gossip.deploy_host.page_check import PageCheck, check_page, shown_path
+from gossip.deploy_host.page_check import PageCheck, check_page
 from gossip.deploy_host.service_socket import connect, listeners
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
@@ -78,14 +79,15 @@ def probe(
         if not check:
             return ProbeResult()
         request = CheckRequest(endpoint, check, dict(headers))
-        subject = f"GET {request.path} at {host_port(*endpoint)}"
-        return _request(connection, request, subject, scope, _Wait(seconds, while_waiting))
+        page = Page(check, f"GET {request.path} at {host_port(*endpoint)}", request.headers["Host"])
+        return _request(connection, request, page, scope, _Wait(seconds, while_waiting))
 
 
 def _request(
-    connection: socket.socket, sent: CheckRequest, subject: str, scope: CheckScope, wait: _Wait
+    connection: socket.socket, sent: CheckRequest, page: Page, scope: CheckScope, wait: _Wait
 ) -> ProbeResult:
-    """Send the check's request over `connection`, and judge the page. Each message begins with `subject`."""
+    """Send the check's request over `connection`, judge its status, and fill in `page`."""
+    subject = page.subject
     try:
         address = connection.getpeername()[:2]
         response = _first_response(sent, connection, scope, wait)
@@ -111,7 +113,8 @@ def _request(
         return _rejection(subject, response.status, sent.headers["Host"])
     if scope is CheckScope.FIRST_RESPONSE:
         return ProbeResult()
-    result = _load_page(subject, check_page(subject, sent, response, scope), fetch, wait)
+    page = page._replace(host=sent.headers["Host"])
+    result = _load_page(subject, check_page(page, sent, response, scope), fetch, wait)
     return result._replace(warning="; ".join(filter(None, (result.warning, host_warning))))
 
 
@@ -123,12 +126,22 @@ def _load_page(
     try:
         request = next(page)
         while time.monotonic() < deadline:
-            request = page.send(fetch(request))
+            request = page.send(_response_or_failure(fetch, request))
     except StopIteration as finished:
         return cast("ProbeResult", finished.value)
-    except OSError as error:
-        return _failure(f"{subject} needs {shown_path(request)}, which", error)
+    except TimeoutError as error:
+        return _failure(f"{subject} needs {shown_path(request.path)}, which", error)
     return ProbeResult(f"{subject} has not finished loading", has_timed_out=True)
+
+
+def _response_or_failure(fetch: Callable[[CheckRequest], Response], request: CheckRequest) -> Response:
+    """Send `request`. A timeout is raised, because it may only show that the check has too little time."""
+    try:
+        return fetch(request)
+    except TimeoutError:
+        raise
+    except OSError as error:
+        return Response(0, failure=_describe(error))
 
 
 def _first_response(request: CheckRequest, first: socket.socket, scope: CheckScope, wait: _Wait) -> Response:
@@ -187,11 +200,15 @@ def _body(connection: socket.socket) -> Iterator[bytes]:
 
 
 def _failure(subject: str, error: OSError) -> ProbeResult:
+    return ProbeResult(f"{subject} {_describe(error)}", has_timed_out=isinstance(error, TimeoutError))
+
+
+def _describe(error: OSError) -> str:
     if isinstance(error, TimeoutError):
-        return ProbeResult(f"{subject} gets no response", has_timed_out=True)
+        return "gets no response"
     if isinstance(error, _NotHttpError):
-        return ProbeResult(f"{subject} gets a response that is not HTTP")
-    return ProbeResult(f"{subject} fails: {os_reason(error)}")
+        return "gets a response that is not HTTP"
+    return f"fails: {os_reason(error)}"
 
 
 def _rejection(subject: str, status: int, host: str) -> ProbeResult:

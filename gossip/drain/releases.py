@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
+from gossip.drain.baselines import baseline_tags
 from gossip.drain.holds import RELEASE_SEPARATOR, Hold, Phase, Target, holds_in
 from gossip.errors import ConfigError
 
@@ -104,6 +105,11 @@ def with_release(tags: Mapping[str, str], targets: Iterable[Target], name: str) 
     return others | changed if name else others
 
 
+def lasting_tags(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the tags that describe the installed releases. They outlast a reboot."""
+    return release_tags(tags) | baseline_tags(tags)
+
+
 def deploy_tags(tags: Mapping[str, str]) -> dict[str, str]:
     """Return the tags that deploys and drains have added. They outlast the agent's reloads and restarts."""
-    return release_tags(tags) | {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}
+    return lasting_tags(tags) | {tag: value for hold in holds_in(tags) for tag, value in hold.tags.items()}

@@ -23,7 +23,7 @@ class CheckRequest:
     """The request for `check`: a path, or an ``http://`` URL whose host replaces the Host header."""
 
     def __init__(self, endpoint: tuple[str, int], check: str, headers: dict[str, str]) -> None:
-        self.headers = {"Host": host_port(*endpoint), "User-Agent": "gossip-deploy"}
+        self.headers = {"Host": _default_host(endpoint), "User-Agent": "gossip-deploy"}
         self.headers |= {name.title(): value for name, value in headers.items()}
         location, _, query = check.removeprefix("http://").partition("#")[0].partition("?")
         host, _, path = location.partition("/")
@@ -34,7 +34,7 @@ class CheckRequest:
 
     def retry_for(self, status: int | None) -> "CheckRequest | None":
         """Return the request to try next, if `status` may reject a Host that the user did not choose."""
-        has_default_host = self.headers["Host"] == host_port(*self._endpoint)
+        has_default_host = self.headers["Host"] == _default_host(self._endpoint)
         if has_default_host and status in MAY_REJECT_HOST:
             return self.derive(self.path, {"Host": FALLBACK_HOST})
         return None
@@ -50,6 +50,11 @@ class CheckRequest:
             raise ValueError("a header contains a line break")
         connection.settimeout(RESPONSE_TIMEOUT)
         send_request(connection, lines, "latin-1")
+
+
+def _default_host(endpoint: tuple[str, int]) -> str:
+    """Return the Host that a browser would send. WordPress redirects a Host that has the default port."""
+    return host_port(*endpoint).removesuffix(":80")
 
 
 def send_request(connection: _socket.socket, lines: list[str], encoding: str) -> None:

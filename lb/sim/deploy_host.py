@@ -194,6 +194,9 @@ class SimulatedDeploy:
         """Add a line to the site's log."""
         self._log.append(f"{self._cluster.now:9.3f}  {self}: {text}")
 
+    def note_wait(self, text: str) -> None:
+        """Do nothing, because no operator watches the site's log."""
+
     def warn(self, warning: DeployWarning) -> None:
         """Add a warning to the site's log, and remember the warning."""
         self.log(warning.line)

@@ -13,7 +13,7 @@ from zlib import crc32
 
 from gossip.agent.config.systemd_unit import saved_keyring_path
 from gossip.drain.holds import Phase, holds_in, with_holds
-from gossip.drain.releases import deploy_tags, release_tags
+from gossip.drain.releases import deploy_tags, lasting_tags
 from gossip.system.atomic_file import replace_file
 from gossip.system.runtime_directory import SHARED_MEMORY, boot_id, is_private, make_private
 
@@ -39,7 +39,7 @@ def restore_tags(path: Path, tags: Mapping[str, str]) -> dict[str, str]:
     if not is_same_boot:
         remaining = (hold.abandoned() for hold in holds)
         holds = [hold for hold in remaining if hold is not None and hold.phase is Phase.FAILED]
-    restored = {**tags, **release_tags(saved)}
+    restored = {**tags, **lasting_tags(saved)}
     return with_holds(restored, holds) if holds else restored
 
 

@@ -220,7 +220,7 @@ def _run(
     from gossip.deploy.host import AgentLostError, Interrupted
     from gossip.deploy.outcome import Options
     from gossip.deploy_host.child_command import DEPLOY_VARIABLE, ChildCommand
-    from gossip.deploy_host.real_host import RealHost, run_blocking
+    from gossip.deploy_host.real_host import RealHost
     from gossip.drain.holds import holds_in
     from gossip.drain.releases import deploy_id
     from gossip.drain.targets import all_targets, parse_target
@@ -242,7 +242,7 @@ def _run(
     host = RealHost(agent, options.id, report_progress, child, service_pid)
     try:
         host.handle_signals()
-        outcome = run_blocking(procedure(host, options))
+        outcome = host.run(procedure(host, options))
     except AgentLostError as error:
         raise CommandFailedError(f"Error asking for the services: {error}") from None
     except Interrupted as signal:

@@ -59,7 +59,7 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     from gossip.deploy.host import AgentLostError
     from gossip.deploy.outcome import Options, Result, RolloutError
     from gossip.deploy.ready import ready
-    from gossip.deploy_host.real_host import RealHost, run_blocking  # `gossip --help` must not pay for these
+    from gossip.deploy_host.real_host import RealHost  # `gossip --help` must not pay for these
     from gossip.drain.targets import parse_target
     from gossip.ipc.address import parse_agent_address
 
@@ -69,9 +69,9 @@ def ready(*, wait: float, remember: bool, rpc_addr: str, rpc_auth: str, **flags:
     host = RealHost((rpc_addr, rpc_auth), options.id, report_progress, None)
     try:
         if remember:
-            message = run_blocking(_ready_once(host, options, rpc_addr))
+            message = host.run(_ready_once(host, options, rpc_addr))
         else:
-            message = run_blocking(ready(host, options)).message
+            message = host.run(ready(host, options)).message
     except RolloutError as error:
         is_local = error.result is Result.UNHEALTHY
         causes = [] if is_local else _network_problems(rpc_addr, rpc_auth)

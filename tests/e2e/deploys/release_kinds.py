@@ -2,6 +2,7 @@
 
 import os
 import time
+from pathlib import Path
 
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
@@ -14,6 +15,7 @@ RELEASE = os.environ["RELEASE"]
 HASH = "new" if RELEASE == "renamed-files" else "old"
 STYLES = [f"/static/{number}.{HASH}.css" for number in range(4)]
 SCRIPT = f"/static/site.{HASH}.js"
+FORGOTTEN = '<script async src="/old/counter.js"></script>' if Path("forgotten-script").exists() else ""
 REDIRECTS = {
     "redirect": "/en/",
     "login": "/login?next=/",
@@ -45,7 +47,9 @@ def page(request):
         return HttpResponse()
     time.sleep(DELAYS.get(RELEASE, 0))
     styles = "".join(f'<link rel="stylesheet" href="{each}">' for each in STYLES)
-    return HttpResponse(f'{styles}<script src="{SCRIPT}"></script><input value="{get_token(request)}">')
+    return HttpResponse(
+        f'{styles}<script src="{SCRIPT}"></script>{FORGOTTEN}<input value="{get_token(request)}">'
+    )
 
 
 def basket(_request):
@@ -58,14 +62,19 @@ urlpatterns = [path("", page), path("en/", page), path("login", page), path("bas
 django = get_wsgi_application()
 
 
+def files():
+    if RELEASE == "missing-files" or Path(f"deleted-{RELEASE}").exists():
+        return []
+    return STYLES if RELEASE == "missing-script" else [*STYLES, SCRIPT]
+
+
 def application(environ, start_response):
     """Serve the files and the health check before Django validates the request, as a middleware does."""
 
     def start(status, headers):
         return start_response(status, [*headers, ("X-Release", RELEASE)])
 
-    files = [] if RELEASE == "missing-files" else [*STYLES, SCRIPT]
-    if environ["PATH_INFO"] in ("/healthz", *files):
+    if environ["PATH_INFO"] in ("/healthz", *files()):
         start("200 OK", [])
         return [b"/* */"]
     if RELEASE == "external-login" and "HTTP_COOKIE" not in environ:

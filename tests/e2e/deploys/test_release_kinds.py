@@ -4,6 +4,7 @@ import math
 import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 from threading import Event
 
@@ -34,11 +35,12 @@ def long(*values):
 
 
 class Shop:
-    def __init__(self, site, kind, release="first"):
+    def __init__(self, site, kind, release="first", marker="none"):
         self.address = site.add_balancer(SITES[kind]).address, HTTP_PORT
         for host in site.add_hosts(3, application=None):
             (host.folder / "release.sh").symlink_to(RELEASE_SCRIPT)
             (host.folder / "application.py").symlink_to(Path(__file__).with_name("release_kinds.py"))
+            (host.folder / marker).touch()
             host.run("./release.sh", release)
         site.wait_until_idle()
         self.host = site.hosts[0]
@@ -102,6 +104,32 @@ def test_check_stops_a_release_before_any_visitor_and_the_rollback_passes(site, 
         eventually(lambda: reason in undrain(), what=undrain)
         assert_passed(shop.deploy("first", f"{FLAGS} --soak 1s"))
     assert (visitors.releases, visitors.failures, visitors.broken_pages) == ({"first"}, {}, 0)
+
+
+BAD_PAGES = {
+    "missing-files": "needs /static/0.old.css, which returns 404",
+    "missing-script": "needs /static/site.old.js, which returns 404",
+    "redirect-loop": "redirects in a loop",
+    "wrong-hosts": f"400 for the Host {HOST}",
+}
+NO_FILE_IN_EITHER_RELEASE = "deleted-first", "missing-files"
+"""This looks like a stripped prefix, so it only warns. The manual states that limit."""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("marker", "release"), product(["none", "forgotten-script", "deleted-first"], BAD_PAGES)
+)
+def test_fault_of_the_running_release_excuses_no_bad_release_and_no_retry(site, marker, release):
+    shop = Shop(site, "tutorial", marker=marker)
+    flags = "--check / --check-assets --up-timeout 15s"
+    for _ in range(2):
+        done = shop.deploy(release, flags)
+        if (marker, release) == NO_FILE_IN_EITHER_RELEASE:
+            assert (done.returncode, "5 files went unchecked" in done.stderr) == (0, True), done.stderr
+            return
+        assert (done.returncode, BAD_PAGES[release] in done.stderr) == (124, True), done.stderr
+    assert shop.deploy("second", flags).returncode == 0
 
 
 @pytest.mark.parametrize(

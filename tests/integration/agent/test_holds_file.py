@@ -45,8 +45,11 @@ def test_after_a_reboot_only_a_deploy_whose_command_had_started_remains(path):
     assert read_holds(path) == [RUNNING.in_phase(Phase.FAILED)]
 
 
-def test_releases_and_the_reason_for_a_failure_survive_a_reboot(path):
-    tags = with_holds({"svc.web": "80", "rel.web": "v42"}, [WAITING.failed("the command exited with 1")])
+def test_releases_baselines_and_the_reason_for_a_failure_survive_a_reboot(path):
+    tags = with_holds(
+        {"svc.web": "80", "rel.web": "v42", "baseline.web": "+9f04c1 3b7a20"},
+        [WAITING.failed("the command exited with 1")],
+    )
     save_tags(path, tags | {"other": "tag"})
     path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "an earlier boot"}))
     assert restore_tags(path, {"svc.web": "80"}) == tags

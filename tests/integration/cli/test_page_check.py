@@ -1,6 +1,7 @@
 """``--check`` follows redirects, and ``--check-assets`` loads a page's files, from one server."""
 
 import gzip
+import re
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
@@ -10,16 +11,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gossip.deploy.host import CheckScope, ProbeResult
+from gossip.deploy.page_rules import baseline_of, coverage, judge, no_asset_warnings
 from gossip.deploy_host.http_response import MAX_PAGE_BYTES
-from gossip.deploy_host.page_assets import asset_requests
+from gossip.deploy_host.page_assets import find_links
 from gossip.deploy_host.page_check import MAX_ASSETS
 from gossip.deploy_host.redirects import MAX_REDIRECTS
 from gossip.deploy_host.service_probe import probe
+from gossip.drain.baselines import NO_BASELINE
 from gossip.system.http_check import CheckRequest
 from tests.support.isolation import free_block
 
-FIRST_RESPONSE, REDIRECTS, AMBIGUOUS_LOOPS, ASSETS = CheckScope
+FIRST_RESPONSE, REDIRECTS, ASSETS = CheckScope
+HOST_NOTE = " for the Host shop (--check http://HOST/PATH sends another)"
 SCRIPT = '<script src="/é.js"></script>'
+IMPORT_MAP = (
+    '<script type=importmap>{"imports": {"vue": "/v", "/a": "/a1", "lib/": "/l/", "lib/x/": "/x/", "off": 1}}'
+    "</script>"
+)
 PAGE_REQUEST = CheckRequest(("127.0.0.1", 80), "http://shop/en/page", {})
 
 
@@ -41,23 +49,50 @@ OK = response(200)
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
-        found = self.server.pages.get(self.path, response(404))
+        self.server.paths.append(self.path)
+        found = self.server.pages.get(self.path, self.server.pages.get("*", response(404)))
         with suppress(OSError):
             self.wfile.write(found(self.headers) if callable(found) else found)
 
 
 @pytest.fixture(scope="module")
-def check():
-    """Serve `pages` from a server with one worker, and check its home page."""
-
-    def run(pages, scope=ASSETS, url="http://shop/", headers=()):
-        server.pages = pages
-        return probe(server.server_address, url, dict(headers), 60, scope=scope)
-
+def server():
+    """A server with one worker."""
     with HTTPServer((f"{free_block()}.1", 0), Handler) as server:
         Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        yield run
+        yield server
         server.shutdown()
+
+
+@pytest.fixture
+def load(server):
+    """Serve `pages`, and load their home page. "*" stands for all other paths."""
+
+    def run(pages, scope=ASSETS, url="http://shop/", headers=()):
+        server.pages, server.paths = pages, []
+        return probe(server.server_address, url, dict(headers), 60, scope=scope)
+
+    return run
+
+
+@pytest.fixture
+def check(load):
+    """Judge the home page of `pages`, by the `previous` release's pages if there are any."""
+
+    def run(pages, scope=ASSETS, previous=None, **options):
+        baseline = baseline_of(load(previous, scope, **options).page) if previous else NO_BASELINE
+        result = load(pages, scope, **options)
+        if result.page is None:
+            return result
+        problem, warning = judge(result.page, baseline, needs_assets=scope is ASSETS)
+        return ProbeResult(problem, warning or result.warning)
+
+    return run
+
+
+def in_turn(*responses):
+    remaining = iter(responses)
+    return lambda _: next(remaining)
 
 
 def redirects(count):
@@ -75,6 +110,9 @@ def redirects(count):
             "/": to("/a", "Set-Cookie: a=1"),
             "/a": lambda headers: to("/a", "Set-Cookie: a=; Max-Age=0") if "Cookie" in headers else OK,
         },
+        {"/": in_turn(*[to("/step")] * 9, OK), "/step": to("/")},
+        {"/": in_turn(*[to("/")] * 4, OK)},
+        {"/": to("http://shop/a/../b"), "/b": OK},
         {"/": response(200, "not a header")},
         {"/": response(201, "Location: /")},
         {"/": response(200, "Content-Type: application/json", body=SCRIPT.encode())},
@@ -89,7 +127,7 @@ def test_page_passes_without_a_warning(check, pages):
     "location", ["/blog/", "//other.invalid/", "http://shop:81/", "app://shop/", "//[", ""]
 )
 def test_redirect_that_another_server_may_serve_passes_with_a_warning(check, location):
-    problem, warning, _ = check({"/": to(location)})
+    problem, warning, *_ = check({"/": to(location)})
     assert not problem
     assert "proves little" in warning
 
@@ -101,28 +139,80 @@ def test_redirect_that_another_server_may_serve_passes_with_a_warning(check, loc
         ({"/": to("/a", "Set-Cookie: a=1"), "/a": to("/")}, "in a loop at /"),
         (redirects(MAX_REDIRECTS + 1), "in a loop at /20"),
         ({"/": to("/a?secret"), "/a?secret": response(503)}, "redirects to /a, which returns 503"),
-        ({"/": to("/a"), "/a": b""}, "without a response"),
+        (
+            {"/": to("/a"), "/a": b""},
+            "redirects to /a, which fails: the server closed the connection without a response",
+        ),
     ],
 )
 def test_redirect_to_no_page_fails_except_in_a_repeated_check(check, pages, problem):
-    assert check(pages, REDIRECTS).problem.endswith(problem)
+    assert check(pages, REDIRECTS).problem.endswith(problem + HOST_NOTE)
     assert check(pages, FIRST_RESPONSE) == ProbeResult()
 
 
+def test_check_gives_up_on_a_page_that_redirects_to_itself_five_times(load, server):
+    load({"/": to("/")})
+    assert len(server.paths) == 5
+
+
+WORKS = {"/": OK}
+TO_HTTPS = {"/": to("https://shop/")}
+EXTERNAL_LOGIN = {"*": to("/auth?next=1")}
+GROWING = {f"{'/git' * n}/": to(f"{'/git' * (n + 1)}/") for n in range(30)}
+FAULTS = {
+    "loop": {"/": to("/")},
+    "https": TO_HTTPS,
+    "other path": EXTERNAL_LOGIN,
+    "growing": GROWING,
+    "error": {"/": to("/login"), "/login": response(500)},
+}
+OVER_HTTPS = {"x-forwarded-proto": "https"}
+
+
 def test_endless_redirect_to_https_fails_if_the_site_has_https_or_the_assets_are_needed(check):
-    pages = {"/": to("https://shop/")}
-    assert "must trust X-Forwarded-Proto" in check(pages, AMBIGUOUS_LOOPS).warning
-    assert "loop" in check(pages, AMBIGUOUS_LOOPS, headers={"x-forwarded-proto": "https"}).problem
-    assert "loop" in check(pages, ASSETS).problem
+    assert "must trust X-Forwarded-Proto" in check(TO_HTTPS, REDIRECTS, WORKS).warning
+    assert "loop" in check(TO_HTTPS, REDIRECTS, WORKS, headers=OVER_HTTPS).problem
+    assert "loop" in check(TO_HTTPS, ASSETS).problem
 
 
 @pytest.mark.parametrize(
-    "pages", [{"/": to("https://shop/")}, {"/": to("/auth?next=1"), "/auth?next=1": to("/auth?next=1")}]
+    ("scope", "tolerated"), [(REDIRECTS, {"https", "other path", "growing"}), (ASSETS, {"growing"})]
 )
-def test_loop_that_a_working_site_can_show_to_its_own_host_only_warns_by_default(check, pages):
-    headers = {"x-forwarded-proto": "https"}
-    assert "loop" in check(pages, REDIRECTS, headers=headers).warning
-    assert "loop" in check(pages, AMBIGUOUS_LOOPS, headers=headers).problem
+def test_without_a_previous_release_only_a_loop_that_visitors_may_not_meet_passes(check, scope, tolerated):
+    results = {name: check(pages, scope, headers=OVER_HTTPS) for name, pages in FAULTS.items()}
+    assert {name for name, result in results.items() if not result.problem} == tolerated
+    assert all("only the first status was checked" in results[name].warning for name in tolerated)
+
+
+@pytest.mark.parametrize("scope", [REDIRECTS, ASSETS])
+@pytest.mark.parametrize("fault", FAULTS)
+def test_fault_fails_if_the_previous_release_worked_and_warns_if_that_had_it_too(check, scope, fault):
+    pages = FAULTS[fault]
+    assert check(pages, scope, WORKS, headers=OVER_HTTPS).problem
+    problem, warning, *_ = check(pages, scope, pages, headers=OVER_HTTPS)
+    assert (problem, "as with the previous release" in warning) == ("", True)
+
+
+@pytest.mark.parametrize("fault", ["loop", "https", "error"])
+def test_fault_of_the_previous_release_excuses_no_other_kind(check, fault):
+    assert check(FAULTS[fault], ASSETS, EXTERNAL_LOGIN, headers=OVER_HTTPS).problem
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "host"),
+    [(("10.0.0.1", 80), "10.0.0.1"), (("::1", 80), "[::1]"), (("10.0.0.1", 8080), "10.0.0.1:8080")],
+)
+def test_default_host_is_that_of_a_browser(endpoint, host):
+    request = CheckRequest(endpoint, "/", {})
+    assert (request.headers["Host"], request.retry_for(400).headers["Host"]) == (host, "localhost")
+
+
+def test_error_names_the_substitute_host(check):
+    pages = {
+        "/": lambda headers: to("/a") if headers["Host"] == "localhost" else response(400),
+        "/a": response(500),
+    }
+    assert "500 for the Host localhost" in check(pages, url="/").problem
 
 
 def test_check_says_that_only_the_substitute_host_has_passed(check):
@@ -138,6 +228,7 @@ def test_check_says_that_only_the_substitute_host_has_passed(check):
         (to("//cdn.invalid/a.js"), ""),
         (page("generated()"), ""),
         (response(403), "returns 403"),
+        (b"", "fails: the server closed the connection without a response"),
         (to("/é.js"), "redirects in a loop"),
         (to("/"), "returns an HTML page with status 200"),
         (page("\n<!doctype html>"), "returns an HTML page with status 200"),
@@ -145,7 +236,7 @@ def test_check_says_that_only_the_substitute_host_has_passed(check):
 )
 def test_failed_asset_is_named_with_its_status(check, script, problem):
     pages = {"/": to("/en"), "/en": page(SCRIPT), "/%C3%A9.js": script}
-    assert check(pages).problem.split("needs /%C3%A9.js, which ")[-1] == problem
+    assert check(pages).problem.removesuffix(HOST_NOTE).split("needs /%C3%A9.js, which ")[-1] == problem
     assert check(pages, REDIRECTS) == ProbeResult()
 
 
@@ -157,13 +248,16 @@ ENCODED_PAGES = {
     "meta": page(f'<meta charset="latin1">{SCRIPT}'.encode("latin-1")),
     "mark": page(SCRIPT.encode("utf-16")),
     "unknown charset": page(SCRIPT, charset="charset=hex"),
+    "false UTF-16": page(f'<meta charset="UTF-16">{SCRIPT}'),
+    "no content type": response(200, body=f"\n{SCRIPT}".encode()),
+    "long reference": page(f"&#{'1' * 5000};<p id='&#{'1' * 5000};'>{SCRIPT}"),
     "largest": page(SCRIPT.encode().rjust(MAX_PAGE_BYTES)),
 }
 
 
 @pytest.mark.parametrize("encoding", ENCODED_PAGES)
 def test_assets_are_found_in_any_encoding(check, encoding):
-    assert check({"/": ENCODED_PAGES[encoding]}).problem.endswith("/%C3%A9.js, which returns 404")
+    assert check({"/": ENCODED_PAGES[encoding]}).problem.endswith(f"/%C3%A9.js, which returns 404{HOST_NOTE}")
 
 
 def test_page_above_a_limit_passes_with_a_warning(check):
@@ -194,18 +288,98 @@ def test_page_above_a_limit_passes_with_a_warning(check):
         ("<link rel=stylesheet disabled href=a><!--[if IE]><script src=b></script><![endif]-->", []),
         ("<noscript><link rel=stylesheet href=a></noscript><![x]><script src=b></script>", ["/en/b"]),
         ("<template><template></template><script src=a></script></template>", []),
+        (
+            "<script src='/a?v&region=1&copy=2&notit;&amp;b&#38;c&amp'></script>",
+            ["/a?v&region=1&copy=2&notit;&b&c&"],
+        ),
+        ("<script src='http://shop/x/../a//b'></script><script src='\\c'></script>", ["/a//b", "/c"]),
+        ("<style>@layer a, b; @import url( a ) layer(a); @IMPORT 'b?c&d';</style>", ["/en/a", "/en/b?c&d"]),
+        ("<style>/* @import 'a'; */ @import 'b' supports(x: y); p {} @import 'c';</style>", []),
+        ("<style type=text/less>@import 'a';</style><p>@import 'b';</p><style></style>@import 'c';", []),
+        ("<script type=module>import a, {b} from './a'; x();\nimport '/b'</script>", ["/en/a", "/b"]),
+        ("<script type=module>// import '/a'\n/* import '/b' */ `\nimport '/c'`; import('/d')</script>", []),
+        ("<script type=module>x = \"import '/a'\"; y = 'import \"/b\"'; import 'bare'</script>", []),
+        ("<script>import '/a'</script><script type=module src=b>import '/c'</script>", ["/en/b"]),
+        (
+            f"{IMPORT_MAP}<script type=module>import 'vue'; import '/a'; import 'lib/b'</script>",
+            ["/v", "/a1", "/l/b"],
+        ),
+        (f"{IMPORT_MAP}<script type=module>import 'lib/x/b'; import 'off'</script>", ["/x/b"]),
+        ("<script type=importmap>[</script><script type=module>import '/a'</script>", ["/a"]),
         ("<script>write('<link rel=stylesheet href=a>')</script>", []),
     ],
 )
 def test_assets_are_what_a_browser_requests_from_the_host(html, paths):
-    assert [each.path for each in asset_requests(PAGE_REQUEST, html)] == paths
+    assert [each.request.path for each in find_links(PAGE_REQUEST, html)[0]] == paths
 
 
 @given(
     st.lists(st.sampled_from(["http:", "//", "shop", "@", "\r\n", " ", "[", "?", "\\"]) | st.text(max_size=2))
 )
 def test_no_link_changes_the_host_or_breaks_the_request_line(parts):
-    for request in asset_requests(PAGE_REQUEST, f'<script src="{"".join(parts)}"></script>'):
+    links, other_hosts = find_links(PAGE_REQUEST, f'<script src="{"".join(parts)}"></script>')
+    assert all(re.fullmatch(r"[\w.:-]+", host, re.ASCII) for host in other_hosts)
+    for request, _ in links:
         assert request.headers["Host"] == "shop"
         assert request.path.startswith("/")
         assert all("!" <= character <= "~" for character in request.path)
+
+
+STYLE, MODULE = "<link rel=stylesheet href=/a>", "<script type=module src=/a></script>"
+STANDARD, NOSNIFF = "<!DOCTYPE html>", "X-Content-Type-Options: nosniff"
+CONTENT_TYPES = [
+    (MODULE, ["Content-Type: application/octet-stream"], False),
+    (MODULE, [], False),
+    (MODULE, ["Content-Type: Application/JavaScript; charset=utf-8"], True),
+    (MODULE, ["Content-Type: text/plain", "Content-Type: text/javascript"], True),
+    ("<script type=module>import '/a'</script>", ["Content-Type: text/plain"], False),
+    ("<script type=module>import a from '/a' with {type: 'css'}</script>", ["Content-Type: text/css"], True),
+    ("<link rel=modulepreload href=/a>", ["Content-Type: text/plain"], False),
+    ("<script src=/a></script>", ["Content-Type: text/plain"], True),
+    ("<script src=/a></script>", ["Content-Type: text/plain", NOSNIFF], False),
+    (STANDARD + STYLE, ["Content-Type: text/plain"], False),
+    (f"\n<!-- a comment -->{STANDARD}{STYLE}", ["Content-Type: text/plain"], False),
+    (STANDARD + STYLE, ["Content-Type: text/css", NOSNIFF], True),
+    (STANDARD + STYLE, [], True),
+    (STANDARD + STYLE, [NOSNIFF], False),
+    (STYLE, ["Content-Type: text/plain"], True),
+    (f"Notice: {STANDARD}{STYLE}", ["Content-Type: text/plain"], True),
+    (f"<b>{STANDARD}{STYLE}", ["Content-Type: text/plain"], True),
+    (STYLE, ["Content-Type: text/plain", NOSNIFF], False),
+]
+"""A page, the headers of its asset, and whether Chromium uses that asset."""
+
+
+@pytest.mark.parametrize(("html", "headers", "is_accepted"), CONTENT_TYPES)
+def test_asset_fails_if_browsers_refuse_its_content_type(check, html, headers, is_accepted):
+    problem = check({"/": page(html), "/a": response(200, *headers)}).problem
+    assert ("which browsers refuse with the content type" not in problem) is is_accepted
+
+
+FOREIGN = "<script src=//cdn.invalid:81/a></script><script src=https://Shop.Example.com/a></script>"
+FOREIGN += "<link rel=stylesheet href=//shop.example.com/b>"
+
+
+@pytest.mark.parametrize(
+    ("pages", "covered", "warning"),
+    [
+        ({"/": to("/en?secret"), "/en?secret": page(SCRIPT), "/%C3%A9.js": OK}, "/en and 1 file", ""),
+        ({"/": page("<p>")}, "/ and 0 files", "names no stylesheet or script, so no file was checked"),
+        ({"/": response(200, body=b"ok")}, "/ and 0 files", "is not an HTML page, so no file was checked"),
+        ({"/": to("/blog")}, "only the first status of /", ""),
+        (
+            {"/": page(FOREIGN)},
+            "/ and 0 files, but not 3 files of other hosts, such as shop.example.com",
+            "no file was checked: if that is your site, write --check http://shop.example.com/",
+        ),
+        (
+            {"/": page(SCRIPT), "/%C3%A9.js": to("//cdn.invalid:81/a")},
+            "/ and 0 files, but not 1 file of other hosts, such as cdn.invalid:81",
+            "takes its files from cdn.invalid:81",
+        ),
+    ],
+)
+def test_check_says_what_it_has_covered_and_warns_if_that_is_no_file(load, pages, covered, warning):
+    loaded = load(pages).page
+    assert coverage(loaded, needs_assets=True) == covered
+    assert [warning in each for each in no_asset_warnings([loaded])] == [True] * bool(warning)

@@ -136,7 +136,7 @@ def test_check_judges_the_final_response(server, response, problem):
 
 @pytest.mark.parametrize(
     ("check", "host", "path"),
-    [("/a/b?to=http://c#d", "[::1]:80", "/a/b?to=http://c"), ("http://shop:81?a=/", "shop:81", "/?a=/")],
+    [("/a/b?to=http://c#d", "[::1]", "/a/b?to=http://c"), ("http://shop:81?a=/", "shop:81", "/?a=/")],
 )
 def test_check_is_a_path_or_a_url(check, host, path):
     request = CheckRequest(("::1", 80), check, {})

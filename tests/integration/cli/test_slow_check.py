@@ -28,7 +28,7 @@ def test_any_connection_can_pass_the_check_and_all_are_closed(listener, answered
         connections = [stack.enter_context(listener.accept()[0]) for _ in range(3)]
         assert all(each.recv(4096).startswith(b"GET / ") for each in connections)
         connections[answered].sendall(b"HTTP/1.1 200 OK\r\n\r\n")
-        assert result.result() == ProbeResult()
+        assert result.result()._replace(page=None) == ProbeResult()
         assert [each.recv(1) for each in connections] == [b""] * 3
 
 
@@ -48,7 +48,7 @@ def test_slow_page_passes_although_it_rejects_concurrent_requests(listener, stat
             for _ in range(2):
                 respond(listener.accept()[0], status)
             respond(first, 200)
-        assert result.result() == ProbeResult()
+        assert result.result()._replace(page=None) == ProbeResult()
 
 
 @pytest.mark.parametrize("status", [503, 400], ids=["still loading", "wrong Host"])

@@ -90,6 +90,9 @@ class VirtualHost:
     def log(self, text):
         self.lines.append(text)
 
+    def note_wait(self, text):
+        self.wait = text
+
     def warn(self, warning):
         self.log(warning.line)
 
