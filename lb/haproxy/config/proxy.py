@@ -70,6 +70,12 @@ class Proxy(Struct, frozen=True):
         return line is not None and line.words[0] != "no"
 
     @property
+    def connect_timeout(self) -> float | None:
+        """The seconds for which one attempt to connect may last, or None if the proxy does not say."""
+        line = self.find("timeout", "connect")
+        return None if line is None else seconds_of(unquoted(line.words[-1]))
+
+    @property
     def is_in_maintenance(self) -> bool:
         """Whether HAProxy answers every request with status 503 by itself."""
         for line in self.effective_lines:

@@ -6,9 +6,13 @@ stay open for about 16 minutes. Closing cannot be undone, so all of these must h
 1. The server's member has failed, and failure detection has converged on that.
 2. For `CLOSE_AFTER`, the host has neither accepted nor refused a connection, to the server or to the agent.
 3. During that time, the local agent has heard from other members.
+4. No request is still connecting to the server. Such a request goes to another server after its timeout.
 
-The kernel of a paused host accepts connections only until its queues are full. So a lost member whose gossip
-port accepts a connection counts as paused until the member returns.
+A database blocks a client after many connections without a handshake. So the server's own port is probed only
+while the agent is silent and the health check does not pass.
+
+The kernel of a paused host accepts connections only until its queues are full. So a lost member that accepts
+a connection counts as paused until the member returns.
 """
 
 from collections.abc import Mapping, Set
@@ -18,10 +22,14 @@ from lb.policy.plan import Plan, Server
 from lb.policy.rules import WaitReason
 from lb.policy.snapshot import PolicySnapshot
 from lb.policy.traffic.inputs import BackendRules, Membership
-from lb.policy.view import ServerName, Servers
+from lb.policy.view import CheckState, ServerName, Servers
 
 CLOSE_AFTER = 21.0
 """Seconds. TCP keepalive must act first, because only then does HAProxy retry idempotent requests."""
+CHECK_LAG = 5.0
+"""Seconds for which HAProxy may still show a passed health check after the host has vanished."""
+REDISPATCH_TIME = 1.0
+"""Seconds that a request gets to leave the server after its connection has timed out."""
 
 
 class VanishedServers:
@@ -32,12 +40,16 @@ class VanishedServers:
         self._planned: Mapping[ServerName, Server] = {}
         self._known: Mapping[ServerName, Server] = {}  # also the removed servers that HAProxy still has
         self._paused: set[str] = set()
+        self._views: Servers = {}
+        self._rules: Mapping[str, BackendRules] = {}
         self._silent_since: Mapping[Server, float] = {}
+        self._down_since: Mapping[Server, float] = {}  # of the silent servers that get no new connections
 
     def to_probe(
         self, views: Servers, plan: Plan, rules: Mapping[str, BackendRules], membership: Membership
     ) -> list[Server]:
         """Return the servers that have connections, and whose host may have vanished."""
+        self._views, self._rules = views, rules
         if plan is not self._plan:
             self._plan = plan
             self._planned = {each.full_name: each for each in plan.servers}
@@ -47,6 +59,11 @@ class VanishedServers:
         busy = (self._known.get(name) for name, view in views.items() if view.requests)
         lost = (each for each in busy if each and membership.is_lost(each.member))
         return [each for each in lost if each.backend in backends and each.member not in self._paused]
+
+    def passes_check(self, server: Server) -> bool:
+        """Return whether HAProxy's health check replaces the probe of a server from `to_probe`."""
+        view = self._views[server.full_name]
+        return view.is_reachable and view.check.state is CheckState.PASSED
 
     def to_close(
         self,
@@ -58,20 +75,34 @@ class VanishedServers:
     ) -> list[Server]:
         """Return the servers whose connections must be closed now.
 
-        The hosts of the `silent` servers have ignored both probes. The gossip ports of the `paused` members
-        have accepted a connection.
+        The hosts of the `silent` servers have ignored all probes. The `paused` members have accepted a
+        connection.
         """
         self._paused |= paused
         is_isolated = now > isolated_after(membership.last_heard, membership.probe_interval)
-        since = {} if is_isolated else {each: self._silent_since.get(each, now) for each in silent}
+        since = {} if is_isolated else {each: self._silence_began(each, now) for each in silent}
+        down = (each for each in since if not self._views[each.full_name].is_reachable)
+        self._down_since = {each: self._down_since.get(each, now) for each in down}
         due = (
             each for each in since if now >= since[each] + CLOSE_AFTER and membership.has_failed(each.member)
         )
-        vanished = [each for each in due if self._has_converged(each, decisions)]
+        converged = (each for each in due if self._has_converged(each, decisions))
+        vanished = [each for each in converged if not self._may_be_connecting(each, now)]
         for server in vanished:
             del since[server]  # an outdated view must not close them twice
         self._silent_since = since
         return vanished
+
+    def _silence_began(self, server: Server, now: float) -> float:
+        began = self._silent_since.get(server, now)
+        return max(began, now - CHECK_LAG) if self.passes_check(server) else began
+
+    def _may_be_connecting(self, server: Server, now: float) -> bool:
+        """Return whether a request may still be connecting to `server`, and would then go elsewhere."""
+        if server not in self._down_since:
+            return False  # it is kept in rotation as a last server, so its requests have no other server
+        timeout = self._rules[server.backend].connect_timeout
+        return now < self._down_since[server] + timeout + REDISPATCH_TIME
 
     def _has_converged(self, server: Server, decisions: PolicySnapshot) -> bool:
         """Return whether the policy has removed `server`, or keeps it only as one of the last servers."""

@@ -7,8 +7,8 @@ from lb.policy.decision import Note, Topic
 from lb.policy.rules import WaitReason
 from lb.policy.traffic.inputs import BackendRules, Membership
 from lb.policy.traffic.vanished import VanishedServers
-from lb.policy.view import ServerName
-from tests.unit.lb.queries.harness import DOWN, Balancer
+from lb.policy.view import Check, CheckState, ServerName
+from tests.unit.lb.queries.harness import DOWN, UP, Balancer
 
 
 class Site(Balancer):
@@ -20,11 +20,12 @@ class Site(Balancer):
         self.servers.to_probe(self.views, self.decisions.plan, {}, Membership.of(self.rig.node))
         self.connections, self.may_close, self.status, self.heard_ago = 3, True, "failed", 0
         self.is_silent, self.paused, self.kept_as = True, set(), None
+        self.view, self.connect_timeout = DOWN, 4
 
     def run(self, seconds, **changes):
         """Return the seconds at which connections were closed."""
         vars(self).update(changes)
-        self.views[ServerName("web", "a")] = replace(DOWN, requests=self.connections)
+        self.views[ServerName("web", "a")] = replace(self.view, requests=self.connections)
         decisions = self.decisions.snapshot
         if self.kept_as:
             decisions = replace(decisions, notes=(Note("a", Topic.HELD, self.kept_as, "web"),))
@@ -38,7 +39,7 @@ class Site(Balancer):
         membership = Membership(
             lambda _: self.status == "suspect", lambda _: self.status == "failed", heard, 1
         )
-        rules = {"web": BackendRules(may_close_streams=self.may_close)}
+        rules = {"web": BackendRules(may_close_streams=self.may_close, connect_timeout=self.connect_timeout)}
         probed = self.servers.to_probe(self.views, decisions.plan, rules, membership)
         silent = set(probed if self.is_silent else ())
         return self.servers.to_close(silent, self.paused, decisions, membership, self.now)
@@ -58,9 +59,10 @@ def test_connections_are_closed_once_after_the_keepalive(kept_as):
         {"status": "suspect"},
         {"heard_ago": 5},
         {"is_silent": False},
+        {"view": UP},
         {"kept_as": WaitReason.MINORITY},
     ],
-    ids=str,
+    ids=lambda change: str(change)[:30],
 )
 def test_nothing_is_closed_with(change):
     assert Site().run(100, **change) == []
@@ -78,3 +80,28 @@ def test_a_paused_host_whose_queues_fill_keeps_its_connections_until_it_has_retu
     assert site.run(100, paused=set(), is_silent=True) == []
     site.run(1, status="alive")
     assert site.run(30, status="failed") == [21]
+
+
+TIMED_OUT = replace(UP, check=Check(CheckState.UNREACHABLE))
+
+
+@pytest.mark.parametrize(("passing", "closed_at"), [(4, 21), (60, 75)], ids=["outdated", "gossip is blocked"])
+def test_a_passed_health_check_shows_that_the_host_was_there_five_seconds_ago(passing, closed_at):
+    site = Site()
+    assert site.run(passing, view=UP) == []
+    assert site.run(25, view=DOWN) == [closed_at - passing]
+
+
+def test_a_check_that_passed_before_the_server_was_marked_down_shows_nothing():
+    assert Site().run(30, view=replace(DOWN, check=UP.check)) == [21]
+
+
+@pytest.mark.parametrize(("connect_timeout", "closed_at"), [(4, 21), (12, 23), (30, 41)])
+def test_requests_that_are_still_connecting_get_their_timeout(connect_timeout, closed_at):
+    site = Site()
+    assert site.run(10, view=TIMED_OUT, connect_timeout=connect_timeout) == []
+    assert site.run(closed_at, view=DOWN)[:1] == [closed_at - 10]
+
+
+def test_a_last_server_in_rotation_waits_for_no_connecting_request():
+    assert Site().run(30, view=TIMED_OUT, kept_as=WaitReason.LAST, connect_timeout=30) == [21]

@@ -56,3 +56,15 @@ def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, back
 @pytest.mark.parametrize("config", [None, parse_config(b"")])
 def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
     assert read_rules(config, {"web": False}) == {"web": BackendRules()}
+
+
+@pytest.mark.parametrize(
+    ("text", "seconds"),
+    [
+        ("defaults\n timeout connect 4s\nbackend web\n", 4),
+        ("defaults\n timeout connect 4s\nbackend web\n timeout connect '30000'\n", 30),
+        ("backend web\n", 0),
+    ],
+)
+def test_rules_have_the_connect_timeout(text, seconds):
+    assert read_rules(parse_config(text.encode()), {"web": False})["web"].connect_timeout == seconds
