@@ -16,6 +16,10 @@ _DIRECTIVES = ("bind", "default-bind", "ssl-f-use", "server", "default-server", 
 _BASES = ("crt-base", "key-base", "ca-base")
 _TRUST_OPTIONS = ("ca-file", "ca-verify-file", "crl-file")
 """The options whose files decide which clients and servers HAProxy trusts."""
+_TRUST_SUFFIXES = (".pem", ".crt", ".cer", ".crl")
+"""HAProxy ignores the other files in the directory of such an option."""
+_NOT_CERTIFICATES = (".ocsp", ".issuer", ".sctl")
+"""Suffixes of files in a directory that change without a renewal, or only together with a certificate."""
 _BUNDLE_SUFFIXES = ("", ".rsa", ".ecdsa", ".dsa")
 
 
@@ -32,7 +36,15 @@ class CertificateReference(Struct, frozen=True):
 
     path: Path
     list_bases: Bases | None = None  # only for a ``crt-list``
-    has_companions: bool = True
+    is_trust_store: bool = False  # it has authorities or revocation lists, and no keys
+
+    def includes(self, entry: Path) -> bool:
+        """Return whether `entry` of this directory matters to what HAProxy loads."""
+        if entry.name.startswith("."):
+            return False
+        return (
+            entry.suffix in _TRUST_SUFFIXES if self.is_trust_store else entry.suffix not in _NOT_CERTIFICATES
+        )
 
 
 def may_have_references(content: bytes) -> bool:
@@ -95,7 +107,7 @@ def _references(words: Sequence[str], start: Path, bases: Bases) -> Iterator[Cer
 def _trust_references(words: Sequence[str], bases: Bases) -> Iterator[CertificateReference]:
     for option, value in _file_options(words):
         if option in _TRUST_OPTIONS:
-            yield CertificateReference(bases.authorities / value, has_companions=False)
+            yield CertificateReference(bases.authorities / value, is_trust_store=True)
 
 
 def _file_options(words: Sequence[str]) -> Iterator[tuple[str, str]]:

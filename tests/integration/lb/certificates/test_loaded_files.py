@@ -17,12 +17,15 @@ OLD_WORKER, NEW_WORKER = WorkerIdentity(7, 100), WorkerIdentity(8, int(time.time
 
 @pytest.fixture
 def content(site, monkeypatch):
-    """Provide a configuration that names a directory and a crt-list."""
+    """Provide a configuration that names two directories and a crt-list."""
     monkeypatch.setattr(certificate_files, "POLL_INTERVAL", 0.001)
     (site.directory / "certs").mkdir()
+    (site.directory / "authorities").mkdir()
     (site.directory / "list").write_text(f"{site.directory}/listed.pem\n")
     (site.directory / "listed.pem").write_text("first")
-    options = f"ssl crt {site.directory}/certs crt-list {site.directory}/list"
+    options = (
+        f"ssl crt {site.directory}/certs crt-list {site.directory}/list ca-file {site.directory}/authorities"
+    )
     return f"frontend www\n    bind :443 {options}\n".encode()
 
 
@@ -42,6 +45,9 @@ async def started(site, content):
         ("certs/shop.pem", True),
         ("certs/.shop.pem.swp", False),
         ("certs/shop.pem.ocsp", False),
+        ("certs/shop", True),
+        *((f"authorities/root.{suffix}", True) for suffix in ("pem", "crt", "cer", "crl")),
+        ("authorities/index.txt", False),
         ("list", True),
         ("listed.pem", True),
         ("listed.pem.key", True),
