@@ -67,11 +67,17 @@ class Application:
         if len(queue) >= self.host.max_queue:
             return now, Outcome.ERROR
         start = max(now, self._free_at[0])
-        slowdown = self.host.slowdown if self.host.begins <= start < self.host.ends else 1.0
-        end = start + self.host.service_time * slowdown * request.size
+        end = start + self.host.service_time * self._slowdown(start) * request.size
         queue.append(start)
         heapreplace(self._free_at, end)
         return end, Outcome.ERROR if request.is_broken else Outcome.SUCCESS
+
+    def _slowdown(self, now: float) -> float:
+        host = self.host
+        if not host.begins <= now < host.ends:
+            return 1.0
+        remaining = (host.ends - now) / (host.ends - host.begins) if host.speeds_up else 1.0
+        return 1 + (host.slowdown - 1) * remaining
 
     def _fault(self, request: Request, now: float) -> Fault | None:
         """Return the fault that affects `request`."""

@@ -12,7 +12,15 @@ from operator import attrgetter
 
 from benchmarks.overload.application import Application, Request
 from benchmarks.overload.scenario import Balance, Scenario
-from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, ServerView, Traffic
+from lb.policy.view import (
+    RESPONSE_TIME_WINDOW,
+    AttemptCounters,
+    Check,
+    CheckState,
+    ServerName,
+    ServerView,
+    Traffic,
+)
 from lb.sim.haproxy import CHECK_TIMEOUT, RETRIES
 from lb.sim.servers import Outcome
 from lb.sim.worker_server import DOWNINTER, FALL, FASTINTER, INTER
@@ -29,6 +37,7 @@ class ProxyServer:
         self.is_up = application.is_listening(0.0)
         self.is_drained = False
         self.in_flight = self.responses = self.errors = self.retried = self.faults = 0
+        self.response_time = 0.0
         self.check_due = 0.0  # when the next check begins, or the running check ends
         self._check = Check(CheckState.PENDING)
         self._next_result: CheckState | None = None  # of the running check
@@ -44,7 +53,13 @@ class ProxyServer:
             responses=self.responses,
             errors=self.errors,
             attempts=AttemptCounters(self.application.received, self.retried, 0, self.faults),
+            response_time=int(1000 * self.response_time) / 1000,
         )
+
+    def count_response(self, seconds: float) -> None:
+        """Count a response that has taken `seconds`."""
+        self.responses += 1
+        self.response_time += (seconds - self.response_time) / min(self.responses, RESPONSE_TIME_WINDOW)
 
     def mark_up(self) -> None:
         """Do what ``set server ... health up`` does."""
@@ -110,11 +125,11 @@ class Proxy:
             end, _, server, outcome, request, retries = heappop(attempts)
             server.in_flight -= 1
             if outcome is Outcome.SUCCESS:
-                server.responses += 1
+                server.count_response(end - request.sent_at)
                 if request.is_long_poll or end <= request.sent_at + self._scenario.client_timeout:
                     self.served[int(request.sent_at)] += 1
             elif outcome is Outcome.ERROR:
-                server.responses += 1
+                server.count_response(end - request.sent_at)
                 server.errors += 1
             else:
                 server.faults += 1

@@ -42,6 +42,7 @@ class Host(Struct, frozen=True, kw_only=True):
     fault: Fault = Fault.NONE
     share: float = 1.0  # of the requests that the fault affects
     slowdown: float = 1.0  # the factor on `service_time` from `begins` until `ends`
+    speeds_up: bool = False  # the slowdown falls to 1 in that time
     begins: float = 0.0
     ends: float = inf
     warm_after: int = 200  # requests, for `Fault.COLD`

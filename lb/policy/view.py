@@ -14,6 +14,8 @@ from lb.policy.health import Health
 
 FULL_WEIGHT = 100
 """The value of `ServerView.slow_start` for a server that is not in slow start."""
+RESPONSE_TIME_WINDOW = 1024
+"""The latest responses of which `ServerView.response_time` is the moving average."""
 
 
 class ServerName(Struct, frozen=True, order=True, gc=False, cache_hash=True):
@@ -168,6 +170,7 @@ class ServerView(Struct, frozen=True, gc=False):
     has_upgrades: bool = False  # it has sent a 1xx response, so its requests may be WebSockets
     queued: int = 0  # the `requests` that have not been sent to the server yet
     client_errors: int = 0  # the 4xx among `responses`
+    response_time: float | None = None  # the average seconds until a response's header, if they are measured
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
     old_requests: int = 0  # in flight in processes that a reload has replaced
     check_interval: float = 2.0  # seconds from the end of a health check to the start of the next

@@ -4,6 +4,11 @@ A slow server fails no attempt until a timeout expires, and its clients may give
 *pile* begins when it has far more waiting requests than most servers. Only the growth of the pile counts,
 because a healthy server can keep many long polls or uploads from a time when its peers were away. The pile is
 a *backlog* once it has grown by several seconds' worth of the server's requests.
+
+Two healthy servers look the same, and need more evidence:
+
+- A new server may be warming up. It has a backlog only once its clients are about to give up.
+- With affinity, long polls or slow uploads can gather on one server. Its responses must be late too.
 """
 
 from collections.abc import Sequence
@@ -12,6 +17,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gossip.drain.comparison import Attempts
+from lb.policy.traffic.inputs import Affinity
 from lb.policy.traffic.queues import MIN_WAITING
 from lb.policy.traffic.roster import Backend
 from lb.policy.traffic.states import Change, Evidence, Pile, ServerRecord, State, Tally
@@ -26,6 +32,12 @@ EARLY_SIZE = 0.2
 """Up to this share of a backlog, responses may belong to requests from before the server became slow."""
 MIN_BACKLOG = 8
 """Fewer requests can pile up by chance."""
+NEW_SERVER_TIME = 60.0
+"""Seconds after its return to rotation in which a server may be slow because it warms up."""
+MAX_WARM_UP_WAIT = 25.0
+"""Seconds that a new server may need for its waiting requests. Many clients give up after 30 s."""
+MIN_WARM_UP = 3.0
+"""Seconds after which the responses of a new server show its speed."""
 
 
 def piled_up(backend: Backend, candidates: Sequence[ServerRecord]) -> set[ServerRecord]:
@@ -67,7 +79,7 @@ def _size(pile: Pile, record: ServerRecord, now: float) -> float:
     return seconds_behind / (PROBATION_BACKLOG_TIME if record.state is State.PROBATION else BACKLOG_TIME)
 
 
-def find_backlog(record: ServerRecord, now: float) -> Evidence | None:
+def find_backlog(record: ServerRecord, affinity: Affinity, now: float) -> Evidence | None:
     """Return the evidence of a backlog, in which the requests that have piled up count as failed."""
     pile = record.history.pile
     if pile is None or pile.at_response is None:
@@ -77,9 +89,23 @@ def find_backlog(record: ServerRecord, now: float) -> Evidence | None:
     tally, growth = pile.tally, record.waiting - pile.lowest
     if growth < MIN_BACKLOG or _size(pile, record, now) < 1:
         return None
+    if _may_be_warming_up(record, pile, now):
+        return None
+    if affinity is not Affinity.NONE and record.confirmed_delay < BACKLOG_TIME:
+        return None
     has_working_peers = tally.peers.total - tally.peers.failed >= MIN_BACKLOG
     own = tally.own + Attempts(growth, growth)
     return Evidence(Change.FALLS_BEHIND, tally.since, own, tally.peers) if has_working_peers else None
+
+
+def _may_be_warming_up(record: ServerRecord, pile: Pile, now: float) -> bool:
+    """Return whether the server is new, and can still respond in time at its speed so far."""
+    if record.state is not State.SERVING or now >= record.history.entered_at + NEW_SERVER_TIME:
+        return False
+    seconds = now - pile.tally.since
+    if seconds < MIN_WARM_UP:
+        return True
+    return record.waiting < MAX_WARM_UP_WAIT * pile.tally.own.total / seconds
 
 
 def is_catching_up(record: ServerRecord) -> bool:

@@ -6,12 +6,17 @@ requests. The *delay* is the age of the oldest waiting request, assuming that th
 Slow pages and long polls wait by design. The *usual* delay is therefore that of the first good response after
 requests have begun to wait. Later, it follows a delay that falls or stays level, but not one that grows.
 A delay that stays level while more requests fail is a full queue, and never becomes usual.
+
+If long polls begin among quick requests, the first good response is a quick one, so the delay looks unusual.
+But those quick responses *overtake* the waiting requests, and the server's response time stays low. In a
+queue, it would rise with the delay. `Queue.confirmed_excess` leaves out a delay that was overtaken.
 """
 
 from collections import deque
 from math import inf
 
 from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
+from lb.policy.view import RESPONSE_TIME_WINDOW, ServerView
 
 MIN_WAITING = 3
 """Fewer waiting requests are no queue."""
@@ -23,6 +28,11 @@ LEVEL_CHANGE = 0.25
 """The delay is level if its average changes by less than this share of its growth per period so far."""
 USUAL_FACTOR = 1.3
 """The usual delay varies up to this factor."""
+OVERTAKING_SHARE = 0.05
+"""Responses overtake the waiting requests if they have slowed down by less than this share of the delay."""
+MAX_QUICK_TIME = 0.5
+"""Seconds. A higher average may come from earlier long polls, and must not hide the start of a queue."""
+RESPONSE_TIME_RESOLUTION = 0.001
 MAX_ARRIVALS = 600
 """Polls whose requests are remembered. At five polls a second, a delay is at most two minutes."""
 
@@ -42,11 +52,18 @@ class Queue:
         self._lowest_failure_rate = 1.0  # of any period
         self._unusual_periods = 1  # since the last usual period began
         self._last_average = inf
+        self._before_excess: ServerView | None = None  # the server when `excess` began
+        self._overtaken = 0.0  # the longest delay since then that responses have overtaken
 
     @property
     def excess(self) -> float:
         """The seconds by which the delay exceeds the usual range."""
         return max(0.0, self._delay - USUAL_FACTOR * self._usual)
+
+    @property
+    def confirmed_excess(self) -> float:
+        """The part of `excess` that has not built up while the server responded as quickly as before."""
+        return max(0.0, self._delay - USUAL_FACTOR * max(self._usual, self._overtaken))
 
     def is_unused(self, now: float) -> bool:
         """Return whether the queue can be forgotten."""
@@ -56,7 +73,7 @@ class Queue:
         """Keep the current delay from becoming usual, because an ejection may have caused it."""
         self._last_average = inf
 
-    def update(self, waiting: int, ended: Attempts, now: float) -> None:
+    def update(self, view: ServerView, waiting: int, ended: Attempts, now: float) -> None:
         """Take one poll, with the attempts that have `ended` since the previous poll."""
         arrivals, has_served = self._arrivals, ended.total > ended.failed
         if has_served and self._usual == inf:
@@ -71,11 +88,23 @@ class Queue:
         else:
             self._delay = 0.0
             arrivals.clear()
+        self._note_overtaking(view, has_served=has_served)
         if has_served:
             self.served_excess = self.excess
             self._delays.append(self._delay)
             if now >= self._period_began + PERIOD:
                 self._end_period(now)
+
+    def _note_overtaking(self, view: ServerView, *, has_served: bool) -> None:
+        before = self._before_excess
+        if not self.excess:
+            self._before_excess, self._overtaken = None, 0.0
+        elif before is None or (view.responses or 0) < (
+            before.responses or 0
+        ):  # a reload resets the counters
+            self._before_excess = view
+        elif has_served and _slowdown(before, view) < OVERTAKING_SHARE * self._delay:
+            self._overtaken = max(self._overtaken, self._delay)
 
     def _end_period(self, now: float) -> None:
         average = sum(self._delays) / len(self._delays)
@@ -88,3 +117,16 @@ class Queue:
             self._usual = average
         self._last_average = average
         self._period_began, self._delays, self._attempts = now, [], NO_ATTEMPTS
+
+
+def _slowdown(before: ServerView, view: ServerView) -> float:
+    """Return the seconds by which the average response since `before` was slower than a quick response."""
+    earlier, total = before.responses or 0, view.responses or 0
+    if view.response_time is None or before.response_time is None or total <= earlier:
+        return inf
+    if total <= RESPONSE_TIME_WINDOW:
+        earlier_weight = earlier / total
+    else:
+        earlier_weight = (1 - 1 / RESPONSE_TIME_WINDOW) ** (total - earlier)
+    new_part = view.response_time - RESPONSE_TIME_RESOLUTION - earlier_weight * before.response_time
+    return new_part / (1 - earlier_weight) - min(before.response_time, MAX_QUICK_TIME)

@@ -44,11 +44,14 @@ class Backend:
         """Return the servers that get requests, and that the judge leaves in rotation."""
         return [record for record in self.records if record.is_serving]
 
-    def excess_delay(self, minimum: float, ignored: Container[ServerName] = ()) -> float:
+    def excess_delay(
+        self, minimum: float, ignored: Container[ServerName] = (), *, is_confirmed: bool = False
+    ) -> float:
         """Return the seconds of unusual delay on most serving servers, or 0 if that is below `minimum`."""
         if not any(each.queue and each.queue.excess >= minimum for each in self.records):
             return 0.0
-        delays = [each.excess_delay for each in self.serving() if each.name not in ignored]
+        servers = [each for each in self.serving() if each.name not in ignored]
+        delays = [each.confirmed_delay if is_confirmed else each.excess_delay for each in servers]
         delay = median_low(delays) if delays else 0.0
         return delay if delay >= minimum else 0.0
 
@@ -158,7 +161,7 @@ def _read_check(record: ServerRecord, now: float) -> None:
 def _update_queue(record: ServerRecord, now: float) -> None:
     """Estimate how long the server's requests wait. Drop the estimate once its queue is unused."""
     queue = record.queue or Queue(now)
-    queue.update(record.waiting, record.latest, now)
+    queue.update(record.view, record.waiting, record.latest, now)
     if queue.excess > NOTICEABLE_DELAY:
         record.queued_at = now
     record.queue = None if queue.is_unused(now) else queue
@@ -172,7 +175,10 @@ def _follow_rotation(record: ServerRecord, backend: Backend, now: float) -> Even
             return None
         return record.apply(Change.SUPERSEDED, now)
     if record.state is State.OUT:
-        record.history = History(has_joined=backend.served > 0 and not record.deploys)
+        if backend.served > 0:
+            record.history = History(has_joined=not record.deploys, entered_at=now)
+        else:
+            record.history = History()
         return record.apply(Change.ENTERS, now)
     return None
 

@@ -140,3 +140,46 @@ def test_a_backlog_is_reported_whether_or_not_its_server_is_ejected(balance):
 )
 def test_no_server_is_ejected_as_slow_with(scenario):
     assert changes(World(scenario).run()) == []
+
+
+def with_new_host(seed, seconds=45, **slowness):
+    """A third host joins at second 10, and is slow from its start."""
+    new, peer = Host(workers=4, fault=Fault.COLD, share=0, begins=10, **slowness), Host(workers=4)
+    return Scenario(hosts=(new, peer, peer), loads=((10 + seconds, 0.3),), client_timeout=30, seed=seed)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "warm_up",
+    [
+        {"slowdown": 15, "ends": 20, "speeds_up": True},
+        {"slowdown": 8, "ends": 40, "speeds_up": True},
+        {"slowdown": 8, "ends": 20},
+    ],
+    ids=str,
+)
+def test_a_new_host_that_warms_up_is_not_ejected(warm_up, seed):
+    world = World(with_new_host(seed, **warm_up)).run()
+    assert (changes(world), world.failed()) == ([], 0)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("slowdown", [10, 20])
+def test_a_host_that_is_slow_from_its_start_fails_under_one_percent(slowdown, seed):
+    world = World(with_new_host(seed, slowdown=slowdown)).run()
+    assert changes(world)[0] is Change.FALLS_BEHIND
+    assert world.failed(since=10) < 1
+
+
+def test_a_host_that_stays_a_little_too_slow_is_ejected_after_its_first_minute():
+    world = World(with_new_host(0, seconds=70, slowdown=4.5)).run()
+    ejected_at = next(time for time, event in world.events if event.change is Change.FALLS_BEHIND)
+    assert 10 + 60 <= ejected_at < 10 + 65
+
+
+def test_a_new_host_gets_only_one_chance_to_warm_up():
+    world = World(with_new_host(0, seconds=59, slowdown=10)).run()
+    _, returned_at, ejected_again_at, *_ = (
+        time for time, event in world.events if State.EJECTED in (event.before, event.after)
+    )
+    assert ejected_again_at < returned_at + 5

@@ -133,3 +133,8 @@ def test_each_column_reaches_its_field():
             client_aborts=12,
         ),
     )
+
+
+@pytest.mark.parametrize(("cell", "seconds"), [(1500, 1.5), (0, 0), ("", None)])
+def test_response_time_is_in_seconds(cell, seconds):
+    assert servers(row("UP", rtime=cell))[A].response_time == seconds

@@ -1,0 +1,122 @@
+"""Long polls and slow uploads look like a queue, but quick responses overtake them."""
+
+from math import inf
+
+import pytest
+from msgspec.structs import replace
+
+from lb.policy.traffic.inputs import Affinity, BackendRules
+from lb.policy.view import RESPONSE_TIME_WINDOW, AttemptCounters
+from tests.unit.lb.policy.test_ejection import POLLS_PER_SECOND, Site
+
+QUICK = 0.2
+
+
+class MixedSite(Site):
+    """Each server gets five ordinary requests a second, and `slow` has more requests for some servers."""
+
+    def __init__(self, earlier_responses=0, affinity=Affinity.NONE):
+        self.slow = {}  # by server: the seconds that each of five more requests a second takes
+        self.ordinary = {}  # by server, instead of QUICK
+        self._open, self._averages = [], {}
+        super().__init__(2)
+        self.rules = {"web": BackendRules(affinity=affinity)}
+        self.run(earlier_responses / POLLS_PER_SECOND)
+
+    def _exchange(self):
+        for name, view in self.views.items():
+            durations = [self.ordinary.get(name.server, QUICK), self.slow.get(name.server)]
+            started = [(name, self.now + each, each) for each in durations if each is not None]
+            self._open += started
+            responses, average = view.responses, self._averages.get(name, 0)
+            for request in [each for each in self._open if each[0] == name and each[1] <= self.now]:
+                self._open.remove(request)
+                responses += 1
+                average += (request[2] - average) / min(responses, RESPONSE_TIME_WINDOW)
+            self._averages[name] = average
+            self.views[name] = replace(
+                view,
+                requests=sum(each[0] == name for each in self._open),
+                responses=responses,
+                response_time=int(1000 * average) / 1000,
+                attempts=AttemptCounters(view.attempts.started + len(started)),
+            )
+
+    def warnings(self, seconds):
+        """Return what the status would warn about at any time within `seconds`."""
+        seen = set()
+        for _ in range(seconds):
+            self.run(1)
+            seen |= {*self.judge.findings.overloaded, *(each.server for each in self.judge.findings.backlogs)}
+        return seen
+
+    def slow_down(self, servers, seconds):
+        """Let all requests of `servers` queue, so that these servers finish only half of them."""
+        seen = set()
+        for second in range(seconds):
+            self.ordinary |= dict.fromkeys(servers, second + 1)
+            seen |= self.warnings(1)
+        return seen
+
+
+each_age = pytest.mark.parametrize("earlier_responses", [20, 1100])
+
+
+@each_age
+def test_long_polls_that_begin_are_no_overload(earlier_responses):
+    site = MixedSite(earlier_responses)
+    site.slow = {"a": 22, "b": 22}
+    assert site.warnings(90) == set()
+
+
+@each_age
+@pytest.mark.parametrize("affinity", [Affinity.SESSION, Affinity.HASH])
+@pytest.mark.parametrize("seconds", [6, 25], ids=["long polls", "slow uploads"])
+def test_slow_requests_that_gather_on_one_server_are_no_backlog(earlier_responses, affinity, seconds):
+    site = MixedSite(earlier_responses, affinity)
+    site.slow = {"a": seconds}
+    assert site.warnings(70) == set()
+
+
+@each_age
+@pytest.mark.parametrize(("servers", "warning"), [("ab", "web"), ("a", "a")])
+def test_late_responses_are_still_reported_within_15_seconds(earlier_responses, servers, warning):
+    assert MixedSite(earlier_responses, Affinity.SESSION).slow_down(servers, 15) == {warning}
+
+
+def test_queues_are_reported_on_a_site_whose_long_polls_have_just_begun():
+    site = MixedSite(20)
+    site.slow = {"a": 6, "b": 6}
+    site.run(10)
+    assert site.slow_down("ab", 30) == {"web"}
+
+
+def test_long_polls_that_have_ended_hide_no_later_queue():
+    site = MixedSite(20)
+    site.slow = {"a": 22, "b": 22}
+    site.run(10)
+    site.slow = {}
+    site.run(24)
+    assert site.slow_down("ab", 10) == {"web"}
+
+
+def test_servers_that_stop_responding_are_overloaded():
+    site = MixedSite(20)
+    site.slow = {"a": 1, "b": 1}
+    site.run(3)
+    site.slow = site.ordinary = {"a": inf, "b": inf}
+    assert site.warnings(5) == {"web"}
+
+
+def test_without_affinity_requests_that_hang_on_one_server_are_a_backlog():
+    site = MixedSite(20)
+    site.slow = {"a": inf}
+    assert site.warnings(10) == {"a"}
+
+
+def test_long_polls_that_begin_at_a_reload_are_no_overload():
+    site = MixedSite(200)
+    site.slow = {"a": 22, "b": 22}
+    site.run(2)
+    site.views.update({name: replace(view, responses=0) for name, view in site.views.items()})
+    assert site.warnings(30) == set()
