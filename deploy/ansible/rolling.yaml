@@ -7,6 +7,9 @@
 # release  The name of the new version, by which a bad release stops itself. Optional.
 # check    A path that must respond with 2xx or 3xx before the host gets traffic. Optional.
 # check_assets  If true, the stylesheets and scripts of that page must load too. Optional.
+#
+# The check compares with the release that runs before the restart, and only warns about a fault that both have.
+# So leave the running release's files in place when you install the new version.
 - hosts: web
   serial: 1
   gather_facts: false

@@ -55,7 +55,7 @@ def path_option(text: str) -> Callable[[Callable[P, R]], Callable[P, R]]:
         "--check-assets",
         is_flag=True,
         help="The service must also serve the stylesheets and scripts of each checked page, except for "
-        "those of other hosts.",
+        "those of other hosts, and those that the previous release lacks too.",
     )
     return lambda command: check(assets(command))
 
@@ -96,8 +96,8 @@ up_timeout = duration_option(
 )
 check_option = path_option(
     "A service gets traffic only after GET PATH returns 2xx or 3xx. Redirects within the host must not "
-    "loop or end in 5xx. The request has the "
-    "headers of the load balancers' health check. Write http://HOST/PATH to send another Host. Repeatable. "
+    "loop or end in 5xx, unless the previous release's do too. The request has the headers of the load "
+    "balancers' health check. Write http://HOST/PATH to send another Host. Repeatable. "
     "Services in TCP mode are exempt if an HTTP service is checked too.",
 )
 

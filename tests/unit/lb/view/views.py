@@ -19,6 +19,7 @@ COLUMNS = [
     "bck",
     "throttle",
     "addr",
+    "rtime",
 ]
 
 
