@@ -29,7 +29,7 @@ BLOCK_TESTS = {
     "[lb]": SITE_TEST,
     "~/gossip/images/build": START_TEST,
     "$ docker compose exec haproxy gossip members": SITE_TEST,
-    "docker compose build web": SITE_TEST,
+    "docker compose images -q web": SITE_TEST,
     "gossip deploy": HOST_TEST,
     " [lb]": SITE_TEST,
     "docker compose exec haproxy gossip-lb reload": SITE_TEST,

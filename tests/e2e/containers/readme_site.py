@@ -63,6 +63,12 @@ def add_https(folder: Path, authority_url: str) -> None:
     apply_diff(folder / "lb/lb.toml", diff.replace("+acme_email", f"{authority}+acme_email"))
 
 
+def advised_command(output: str) -> str:
+    """Return the command that the `output` of `update` gives for a rollback."""
+    (command,) = re.findall(r"(?m)^update: to roll back, run: (.*)$", output)
+    return command
+
+
 def apply_diff(file: Path, diff: str) -> None:
     """Edit `file` as a ``diff`` block of the manual says."""
     lines = diff.splitlines()
@@ -91,6 +97,7 @@ class Reader:
         network = self.env.get("BUILD_NETWORK", "default")
         text = re.sub(r"gossip-(agent|haproxy)", rf"{prefix}-\1", text)
         text = re.sub(r" shop:(?=\S)", f" {prefix}-shop:", text)
+        text = text.replace("previous-web", f"{self.site.name}-previous")
         text = re.sub(r" +ports: .*\n", "", text).replace(
             "{context: .,", f"{{context: ., network: {network},"
         )
@@ -138,7 +145,7 @@ class Shop(Reader):
     def __init__(self, site: ComposeSite, images: Images, folder: Path, clone: Path = ROOT) -> None:
         super().__init__(site, images, folder, clone)
         deploy = blocks(f"{clone}/README.md", "Deploy a release")[0]
-        self.build_command, self.update_command = deploy.splitlines()
+        self.build_command, _, self.update_command = deploy.strip().rpartition("\n")
 
     def build(self, release: str) -> None:
         (self.folder / "release").write_text(release)

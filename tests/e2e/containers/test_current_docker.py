@@ -11,8 +11,8 @@ import pytest
 from tests.e2e.containers.authority import authority_on
 from tests.e2e.containers.build import PREFIX
 from tests.e2e.containers.current_docker import ENGINE, CurrentDockerHost, install_plugins, package_mirrors
-from tests.e2e.containers.engine import BASES, BUILD_TIMEOUT, Images
-from tests.e2e.containers.readme_site import DEPLOY, README, apply_diff, write_plain_shop
+from tests.e2e.containers.engine import BASES, BUILD_TIMEOUT, EngineError, Images
+from tests.e2e.containers.readme_site import DEPLOY, README, advised_command, apply_diff, write_plain_shop
 from tests.e2e.containers.rig import NEEDS_RIG, Rig, docker_hosts
 from tests.e2e.https.manual import SHOP, blocks
 from tests.support.certificates import ROOT_CA
@@ -121,14 +121,35 @@ def test_sidecar_demo_builds_ten_times_without_its_tags(user):
         user.type(f"docker rmi $({compose} config --images | sort -u)")
 
 
-def test_readme_site_is_built_served_and_deployed(user):
+def test_readme_site_is_built_served_deployed_and_rolled_back(user, show):
+    """A build deletes the image that it replaces, even a running one, unless that image has another tag."""
     folder = user.home / "shop"
     write_plain_shop(folder)
+    application = (folder / "app.py").read_text()
+
+    def deploy(source: str) -> str:
+        (folder / "app.py").write_text(source)
+        return user.type(f"exec 2>&1\n{DEPLOY}", folder)
+
+    def count_new_responses() -> int:
+        return user.type("curl -fsS 'http://localhost/?[1-9]'").count('"release": 2')
+
     *_, start = blocks(README, "Start the site")
     with user.site(start, folder):
         old = user.wait_for_servers(3, "http://localhost")
-        user.type(f"echo '# release 2' >>app.py\n{DEPLOY}", folder)
+        for _ in range(2):  # the second build replaces the rejected image, not the running one
+            with pytest.raises(EngineError, match="stopped after replacing 0 of 3") as failure:
+                deploy("raise SystemExit(1)")
+        user.type(f"{advised_command(str(failure.value))}\ndocker compose up -d", folder)
+        assert user.wait_for_servers(3, "http://localhost") == old
+
+        output = deploy(application.replace('{"host":', '{"release": 2, "host":'))
         assert user.wait_for_servers(3, "http://localhost").isdisjoint(old)
+        assert count_new_responses() == 9
+        show(advised_command(output))
+        user.type(f"docker image prune -f\n{advised_command(output)}", folder)
+        user.wait_for_servers(3, "http://localhost")
+        assert count_new_responses() == 0
 
 
 def test_sidecar_example_serves(user):

@@ -18,6 +18,7 @@ from tests.e2e.containers.readme_site import (
     COMPOSE_FILE,
     SETTINGS,
     add_https,
+    advised_command,
     build_django,
     write_django_shop,
 )
@@ -71,10 +72,17 @@ def test_django_shop_is_started_listed_deployed_and_gets_https(images, compose_v
 
         (project / "release").write_text("2")
         with rig.on_switch(), Visitors((host.address, 80)) as visitors:
-            typed(*deploy)
+            output = typed("exec 2>&1", *deploy)
         show(f"deploy: {visitors}")
         assert (visitors.failures, visitors.broken_pages, visitors.latest_releases) == ({}, 0, {"2"})
         assert len(re.findall(r"container shop-web-\d\n", typed(f"{status} || true"))) == 3
+
+        with rig.on_switch(), Visitors((host.address, 80)) as visitors:
+            typed(advised_command(output))
+        show(f"rollback: {visitors}")
+        assert (visitors.failures, visitors.broken_pages, visitors.latest_releases) == ({}, 0, {"1"})
+        assert serving() == set(host.docker("ps", "-q", "--filter=name=-web-").split())
+        assert set(re.findall(r"x-release: (\w+)", typed("curl -si 'http://localhost/?[1-6]'"))) == {"1"}
 
         with authority_on(rig, tmp_path / "pebble") as authority:
             tls = ssl.create_default_context(cafile=authority.root)

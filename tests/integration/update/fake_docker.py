@@ -50,6 +50,7 @@ class Release:
     crashes: bool = False
     health: Callable[[float], str] = lambda _: "none"  # by the seconds since the start
     health_test: str = "true"
+    image_name: str = "shop-web"
 
 
 @dataclass
@@ -84,6 +85,7 @@ class FakeDocker:
     containers: list[Container] = field(default_factory=list)
     events: list[str] = field(default_factory=list)  # such as "stop shop-web-1"
     checks: list[str] = field(default_factory=list)  # the command lines that judged a container
+    images: dict[str, Release] = field(default_factory=dict)  # by ID, and by name if no build has taken it
 
     def __post_init__(self) -> None:
         self._numbers = itertools.count(1)
@@ -107,6 +109,7 @@ class FakeDocker:
         self._compose(project, files, env_files, "up", "-d", f"web={len(states)}", "web")
         for container, state in zip(self.containers, states, strict=True):
             container.status, container.started_at = state, -1000
+        self.images[self.release.image] = self.release
         self.release = Release("new")
         self.events.clear()
 
@@ -179,6 +182,11 @@ class FakeDocker:
                 return "\n".join(each.id for each in everything if self._is_listed(each, flags))
             case ["inspect", "-f", template, *ids]:
                 return "\n".join(_render(template, self._find(each)) for each in ids)
+            case ["image", "inspect", *_, image]:
+                return self._find_image(image).image
+            case ["tag", image, self.release.image_name]:
+                self.release = self._find_image(image)
+                return ""
             case ["exec", identity, *command]:
                 return self._execute(self._find(identity), *command)
             case ["logs", *_]:
@@ -192,6 +200,11 @@ class FakeDocker:
             if container.id == identity:
                 return container
         raise CommandError(f"no such container: {identity}")
+
+    def _find_image(self, image: str) -> Release:
+        if image not in self.images:
+            raise CommandError(f"no such image: {image}")
+        return self.images[image]
 
     def _change(self, verb: str, container: Container, name: str = "") -> None:
         match verb:
@@ -319,6 +332,7 @@ def _render(template: str, container: Container) -> str:
     values = {
         ".Name": f"/{container.name}",
         ".Image": container.release.image,
+        ".Config.Image": container.release.image_name,
         ".State.Status": container.status,
         ".State.ExitCode": 3 * crashes,
         ".RestartCount": crashes,

@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+from shlex import quote
 
 import pytest
 
@@ -43,11 +44,13 @@ def follow_advice(docker: FakeDocker, output: str) -> None:
 
 def test_each_check_names_the_old_container_the_accepted_ones_and_the_last_step(docker):
     docker.up("running", "running")
+    command = f"{quote(str(UPDATE))} web --renew-anon-volumes"
     assert succeed(docker, "--renew-anon-volumes --soak 1s").splitlines() == [
         "update: checking the new container shop-web-3",
         "update: draining and removing the old container shop-web-2",
         "update: checking the new container shop-web-4",
         "update: draining and removing the old container shop-web-1",
+        f"update: to roll back, run: docker tag old shop-web && {command}",
         "update: replaced 2 of 2 containers of web",
     ]
     assert docker.checks == [
