@@ -34,6 +34,9 @@ eval "$script"
 DEFAULT_FILES = ("compose.yaml", "docker-compose.yml", "compose.override.yaml", "docker-compose.override.yml")
 COMMANDS = {"0.2": {"undrain"}, "0.6": {"undrain", "ready"}, "0.7": {"drain", "undrain", "ready", "admit"}}
 COMMANDS["0.11"] = COMMANDS["0.7"]
+SLOW_SECONDS = 40
+SLOW_SCRIPT = "for _ in {{1..1000}}; do (($(date +%s) < {end})) || break; /bin/sleep 0.05; done; {script}"
+"""Waits for the virtual time `end`, which only the `sleep` of another process brings closer."""
 
 
 class CommandError(Exception):
@@ -81,6 +84,7 @@ class FakeDocker:
     has_plugin: bool = True
     kill_after: str = ""  # an entry of `events`
     kill_signal: int = signal.SIGKILL
+    slow_event: str = ""  # its command returns only after `SLOW_SECONDS`
     now: float = 0
     containers: list[Container] = field(default_factory=list)
     events: list[str] = field(default_factory=list)  # such as "stop shop-web-1"
@@ -153,6 +157,9 @@ class FakeDocker:
             script = f"echo {shlex.quote(text)}" if text else ""
         except CommandError as error:
             script = f"echo {shlex.quote(str(error))} >&2; exit {error.code}"
+        if self.slow_event in self.events:
+            self.slow_event = ""
+            script = SLOW_SCRIPT.format(end=int(self.now) + SLOW_SECONDS, script=script)
         if self.kill_after in self.events:
             self.kill_after = ""
             process.send_signal(self.kill_signal)

@@ -45,7 +45,8 @@ def follow_advice(docker: FakeDocker, output: str) -> None:
 def test_each_check_names_the_old_container_the_accepted_ones_and_the_last_step(docker):
     docker.up("running", "running")
     command = f"{quote(str(UPDATE))} web --renew-anon-volumes"
-    assert succeed(docker, "--renew-anon-volumes --soak 1s").splitlines() == [
+    lines = succeed(docker, "--renew-anon-volumes --soak 1s").splitlines()
+    assert [line for line in lines if "still waiting" not in line] == [  # virtual time passes quickly
         "update: checking the new container shop-web-3",
         "update: draining and removing the old container shop-web-2",
         "update: checking the new container shop-web-4",
