@@ -6,7 +6,7 @@ from gossip.deploy import page_rules
 from gossip.deploy.balancers import ABSENT_AFTER
 from gossip.deploy.host import CheckScope, ClusterView, ProbeResult
 from gossip.deploy.page import Page
-from gossip.deploy.previous_release import PreviousRelease
+from gossip.deploy.previous_release import PreviousRelease, has_failed_deploy
 from gossip.deploy.steps import PROBE_INTERVAL, HealthCheckError, Steps
 from gossip.drain.baselines import NO_BASELINE, Baseline, baseline_in
 from gossip.drain.hold_query import Verdict
@@ -123,14 +123,20 @@ class Checks:
         """Return why `page` fails the check, or "". Warn about each fault that is excused."""
         if page.fault is None and not page.failed_assets:
             return ""
-        step = self._options.replacement
-        if step is not None and target not in self._previous:
-            self._previous[target] = await self._previous_release(target).in_old_container(view, target, step)
-        baseline = self._previous.get(target, baseline_in(view.me.tags, target))
+        baseline = await self._baseline(target, view)
         problem, warning = page_rules.judge(page, baseline, needs_assets=self._options.check_assets)
         if warning:
             self._steps.warn(warning)
         return problem
+
+    async def _baseline(self, target: Target, view: ClusterView) -> Baseline:
+        known, step = self._previous.get(target, NO_BASELINE), self._options.replacement
+        if known != NO_BASELINE:
+            return known
+        if step is not None:  # if no old container responds, the next probe tries again
+            self._previous[target] = await self._previous_release(target).in_old_container(view, target, step)
+            return self._previous[target]
+        return baseline_in(view.me.tags, target) if has_failed_deploy(view.me, target) else NO_BASELINE
 
     def _note_success(self, target: Target, pages: Sequence[Page]) -> None:
         needs_assets = self._options.check_assets

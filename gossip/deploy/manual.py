@@ -140,6 +140,7 @@ async def _bring_back(steps: Steps) -> str:
     unready = list(steps.targets)
     while unready:
         ready = unready if options.no_wait else await checks.wait_for_ready(unready, deadline)
+        steps.own.baselines = checks.passed  # an excuse must not outlast its fault
         await _release(steps, ready)
         unready = [target for target in unready if target not in ready]
     holds = [hold for hold in holds_in((await steps.own.view()).me.tags) if hold.is_out]

@@ -23,6 +23,7 @@ class Asset(NamedTuple):
     """A stylesheet or script that the check has requested."""
 
     path: str  # with its query
+    status: int = 200  # of its last response, or 0 without a response
     problem: str = ""  # why a browser cannot use it, such as "returns 404"
 
 
@@ -43,6 +44,11 @@ class Page(NamedTuple):
     def failed_assets(self) -> list[Asset]:
         """The assets that a browser cannot use."""
         return [asset for asset in self.assets if asset.problem]
+
+
+def path_of(check: str) -> str:
+    """Return a value of ``--check`` without its host."""
+    return "/" + check.removeprefix("http://").partition("/")[2]
 
 
 def shown_path(path: str) -> str:

@@ -4,8 +4,8 @@ The check asks a server directly, so it must guess the Host, and knows neither t
 A wrong guess affects both releases alike. Beyond the first status, the check therefore rejects only what the
 previous release does better. Each fault that the previous release *excuses* causes a warning.
 
-An excuse is narrow. A fault of the redirects excuses only the same kind of fault. A failed asset excuses its
-*group*: the widest of these sets in which no asset loads, in either release.
+An excuse is narrow. A fault of the redirects excuses only the same kind of fault. A failed asset excuses the
+same status in its *group*: the widest of these sets in which no asset loads, in either release.
 
 1. All assets, as behind a stripped prefix.
 2. A top-level directory with several assets, as if another backend serves ``/static/``.
@@ -18,9 +18,10 @@ release that serves any of its files.
 
 from collections import Counter
 from collections.abc import Sequence
+from shlex import quote
 from typing import NamedTuple
 
-from gossip.deploy.page import Asset, Page, RedirectFault, shown_path
+from gossip.deploy.page import Asset, Page, RedirectFault, path_of, shown_path
 from gossip.drain.baselines import Baseline, digest
 from gossip.text.phrases import counted
 
@@ -52,15 +53,28 @@ def baseline_of(page: Page) -> Baseline:
     if page.fault is not None:
         return Baseline(faults=frozenset({digest(page.check, page.fault.name)}))
     loading = _loading_groups(page)
-    failed = [_Groups.of(asset) for asset in page.failed_assets]
-    failures_by_directory = Counter(groups.directory for groups in failed)
+    failed = {asset: _Groups.of(asset) for asset in page.failed_assets}
+    failures_by_directory = Counter(groups.directory for groups in failed.values())
     faults = set()
-    for groups in failed:
+    for asset, groups in failed.items():
         is_alone = failures_by_directory[groups.directory] == 1  # which shows nothing about the directory
         candidates = groups._replace(directory=groups.path) if is_alone else groups
         widest = next(group for group in candidates if group not in loading)
-        faults.add(digest(page.check, widest))
-    return Baseline(frozenset({digest(page.check)}), frozenset(faults))
+        faults.add(_excuse(page, asset, widest))
+    return Baseline(frozenset({_working_digest(page.check)}), frozenset(faults))
+
+
+def has_worked(check: str, baseline: Baseline) -> bool:
+    """Return whether the redirects of `check` have worked with the release of `baseline`."""
+    return _working_digest(check) in baseline.working
+
+
+def _working_digest(check: str) -> str:
+    return digest(path_of(check))  # an error advises a retry with another Host, which must fail too
+
+
+def _excuse(page: Page, asset: Asset, group: str) -> str:
+    return digest(page.check, group, str(asset.status))
 
 
 def _loading_groups(page: Page) -> set[str]:
@@ -76,8 +90,7 @@ def judge(page: Page, baseline: Baseline, *, needs_assets: bool) -> Judgement:
     advice = "only the first status was checked: give --check the Host and the path of the final page"
     if digest(page.check, page.fault.name) in baseline.faults:
         return Judgement(warning=f"{problem}, as with the previous release, so {advice}")
-    has_worked = digest(page.check) in baseline.working
-    if not has_worked and _may_spare_visitors(page.fault, needs_assets=needs_assets):
+    if not has_worked(page.check, baseline) and _may_spare_visitors(page.fault, needs_assets=needs_assets):
         return Judgement(warning=f"{problem}, which visitors may not meet, so {advice}")
     return Judgement(problem + _host_note(page))
 
@@ -94,7 +107,7 @@ def _may_spare_visitors(fault: RedirectFault, *, needs_assets: bool) -> bool:
 def _judge_assets(page: Page, baseline: Baseline) -> Judgement:
     loading, failed = _loading_groups(page), page.failed_assets
     for asset in failed:
-        excuses = (digest(page.check, group) for group in _Groups.of(asset) if group not in loading)
+        excuses = (_excuse(page, asset, group) for group in _Groups.of(asset) if group not in loading)
         if baseline.faults.isdisjoint(excuses):
             return Judgement(_asset_problem(page, asset) + _host_note(page))
     if not failed:
@@ -117,7 +130,7 @@ def _host_note(page: Page) -> str:
 def coverage(page: Page, *, needs_assets: bool) -> str:
     """Return what a passing check has covered, such as "/ and 12 files"."""
     if not page.path:
-        return f"only the first status of {_checked_path(page)}"
+        return f"only the first status of {shown_path(path_of(page.check))}"
     text = shown_path(page.path)
     if not needs_assets:
         return text
@@ -139,7 +152,7 @@ def no_asset_warnings(pages: Sequence[Page]) -> list[str]:
 def _why_no_assets(page: Page) -> str:
     if page.other_hosts:
         host = _main_host(page)
-        advice = f"if that is your site, write --check http://{host}{_checked_path(page)}"
+        advice = f"if that is your site, write --check {quote(f'http://{host}{path_of(page.check)}')}"
         return f"takes its files from {host}, so no file was checked: {advice}"
     reason = "names no stylesheet or script" if page.is_html else "is not an HTML page"
     return f"{reason}, so no file was checked: give --check a page that has such files"
@@ -147,7 +160,3 @@ def _why_no_assets(page: Page) -> str:
 
 def _main_host(page: Page) -> str:
     return Counter(page.other_hosts).most_common(1)[0][0]
-
-
-def _checked_path(page: Page) -> str:
-    return shown_path("/" + page.check.removeprefix("http://").partition("/")[2])

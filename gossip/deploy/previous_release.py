@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from gossip.deploy.host import PRESENT, CheckScope, ClusterView, DeployHost, Headers, MemberView
-from gossip.deploy.page_rules import baseline_of
+from gossip.deploy.page_rules import baseline_of, has_worked
 from gossip.drain.baselines import NO_BASELINE, Baseline, baseline_in
 from gossip.drain.hold_query import Replacement
 from gossip.drain.holds import Phase, Target, advertised, holds_in
@@ -33,11 +33,11 @@ class PreviousRelease:
     async def on_this_host(self, me: MemberView, target: Target) -> Baseline:
         """Return the baseline of the running release, or the stored baseline if that release is broken."""
         stored = baseline_in(me.tags, target)
-        if any(hold.phase is Phase.FAILED and hold.overlaps([target]) for hold in holds_in(me.tags)):
+        if has_failed_deploy(me, target):
             return stored  # the running release is the rejected one, and must not excuse its own retry
         observed = await self._check(endpoints(me.tags, me.host, [target]))
-        has_worked = len(observed.working) == len(set(self._checks))
-        return observed if has_worked else observed | stored
+        is_complete = all(has_worked(check, observed) for check in self._checks)
+        return observed if is_complete else observed | stored
 
     async def in_old_container(self, view: ClusterView, target: Target, step: Replacement) -> Baseline:
         """Return the baseline of the container that `step` replaces, or else of another one in rotation."""
@@ -60,6 +60,11 @@ class PreviousRelease:
             if baseline != NO_BASELINE:
                 return baseline
         return NO_BASELINE
+
+
+def has_failed_deploy(me: MemberView, target: Target) -> bool:
+    """Return whether `target` runs a release that a deploy has rejected."""
+    return any(hold.phase is Phase.FAILED and hold.overlaps([target]) for hold in holds_in(me.tags))
 
 
 def _other_servers(view: ClusterView, target: Target) -> Iterator[tuple[MemberView, Endpoint]]:

@@ -22,6 +22,7 @@ _INERT = ("template", "noscript", "noframes", "textarea", "iframe", "xmp")
 _JAVASCRIPT = re.compile(
     r"(text|application)/(x-)?(java|ecma)script|text/(javascript1\.[0-5]|jscript|livescript)"
 )
+_URL_STARTS = "/", "./", "../", "http:", "https:"
 _REFERENCE = re.compile(r"&(?:#[0-9]{1,9};?|#[xX][0-9a-fA-F]{1,8};?|([A-Za-z0-9]+[;=]?))")
 _STYLE_PRELUDE = re.compile(
     r"""(?isx) \s+ | /\*.*?\*/ | @(?:charset|layer)\b[^;{]*;
@@ -31,7 +32,7 @@ _STYLE_PRELUDE = re.compile(
 _MODULE_TOKEN = re.compile(
     r"""(?sx) //[^\n]* | /\*.*?(?:\*/|\Z)
     | `(?:\\.|[^`\\])*+`? | "(?:\\.|[^"\\\n])*+"? | '(?:\\.|[^'\\\n])*+'?
-    | (?<![\w$.])import\b[\w\s{},*$]{0,2000}+["']([^"'\n]{1,2000})["'](\s*(?:with|assert)\b)?"""
+    | (?<![^\s;}/])import\b[\w\s{},*$]{0,2000}+["']([^"'\n]{1,2000})["'](\s*(?:with|assert)\b)?"""
 )
 """A static import, or a comment or string that may look like one."""
 
@@ -54,6 +55,9 @@ class Link(NamedTuple):
 
     def accepts(self, response: Response) -> bool:
         """Return whether browsers accept the content type of `response` for this asset."""
+        is_empty = response.status == 204 or response.header("content-length") == "0"
+        if is_empty and self.use is not Use.MODULE:  # a refused module also stops those that import it
+            return True
         is_strict = response.header("x-content-type-options").lower() == "nosniff"
         if self.use is Use.MODULE or (self.use is Use.SCRIPT and is_strict):
             return _JAVASCRIPT.fullmatch(response.media_type) is not None
@@ -126,7 +130,7 @@ class _AssetParser(HTMLParser):
                     self._add(url, self._stylesheet)
             case "script", "importmap":
                 with suppress(ValueError, LookupError, TypeError, RecursionError):
-                    self._import_map = dict(json.loads(text)["imports"]) | self._import_map
+                    self._import_map = json.loads(text)["imports"] | self._import_map
             case "script", "module":
                 for specifier, has_attributes in _MODULE_TOKEN.findall(text):
                     self._add(self._module_url(specifier), Use.OTHER if has_attributes else Use.MODULE)
@@ -157,7 +161,9 @@ class _AssetParser(HTMLParser):
         mapped = max((each for each in directories if each in self._import_map), key=len, default="")
         if mapped:
             return self._module_url(mapped) + specifier.removeprefix(mapped)
-        return specifier if specifier.startswith(("/", "./", "../", "http:", "https:")) else ""
+        if any(key.startswith(_URL_STARTS) for key in self._import_map):
+            return ""  # that key may be another spelling of the same URL
+        return specifier if specifier.startswith(_URL_STARTS) else ""
 
     def _add(self, url: str, use: Use) -> None:
         url = url.replace("\\", "/").partition("#")[0]  # browsers read a backslash as a slash

@@ -7,16 +7,27 @@ from typing import TYPE_CHECKING
 from gossip.deploy.host import CheckScope, ProbeResult
 from gossip.deploy.page import Asset, Page, RedirectFault, shown_path
 from gossip.deploy_host.http_response import Response
-from gossip.deploy_host.redirects import MAX_REDIRECTS, SCHEME_HEADER, Ending, LastHop, follow, scheme_of
+from gossip.deploy_host.redirects import (
+    MAX_REDIRECTS,
+    SCHEME_HEADER,
+    Ending,
+    LastHop,
+    Requests,
+    Responses,
+    follow,
+    scheme_of,
+)
 from gossip.system.http_check import CheckRequest
 
 if TYPE_CHECKING:
     from gossip.deploy_host.page_assets import Link
 
 MAX_ASSETS = 100
+PARALLEL_ASSETS = 4
+"""Requests at a time. A browser sends six, but a small server's accept queue has room for only five."""
 
-PageCheck = Generator[CheckRequest, Response, ProbeResult]
-"""Yields each request, receives its response, and returns the result."""
+PageCheck = Generator[Requests, Responses, ProbeResult]
+"""Yields requests, receives their responses, and returns the result."""
 
 
 def check_page(page: Page, request: CheckRequest, response: Response, scope: CheckScope) -> PageCheck:
@@ -63,13 +74,16 @@ def _load_assets(page: Page, document: LastHop) -> PageCheck:
 
     links, other_hosts = find_links(document.request, document.response.html)
     assets = []
-    for link in links[:MAX_ASSETS]:
-        response = yield link.request
+    checked = links[:MAX_ASSETS]
+    responses: list[Response] = []
+    for start in range(0, len(checked), PARALLEL_ASSETS):
+        responses += yield [link.request for link in checked[start : start + PARALLEL_ASSETS]]
+    for link, response in zip(checked, responses, strict=True):
         last = yield from follow(link.request, response)
         if last.ending is Ending.OTHER_HOST:
             other_hosts += filter(None, [last.other_host])
         else:
-            assets.append(Asset(link.request.path, _asset_problem(link, last)))
+            assets.append(Asset(link.request.path, last.response.status, _asset_problem(link, last)))
     warning = ""
     if len(links) > MAX_ASSETS:
         warning = f"{page.subject} has {len(links)} assets: only {MAX_ASSETS} were checked"

@@ -13,6 +13,7 @@ from gossip.deploy.page import Page, shown_path
 from gossip.deploy.steps import PROBE_INTERVAL
 from gossip.deploy_host.http_response import Response, parse_response
 from gossip.deploy_host.page_check import PageCheck, check_page
+from gossip.deploy_host.redirects import Requests, Responses
 from gossip.deploy_host.service_socket import connect, listeners
 from gossip.drain.targets import Endpoint
 from gossip.errors import os_reason
@@ -90,6 +91,7 @@ def _request(
     subject = page.subject
     try:
         address = connection.getpeername()[:2]
+        sent.send(connection)
         response = _first_response(sent, connection, scope, wait)
     except OSError as error:
         return _failure(subject, error)
@@ -98,15 +100,11 @@ def _request(
             f"{subject} cannot be sent: the load balancer's health check has an invalid header"
         )
     connection.close()  # a server with one worker may wait for that
-
-    def fetch(request: CheckRequest) -> Response:
-        with socket.create_connection(address, CONNECT_TIMEOUT) as another:
-            return _first_response(request, another, scope, wait)
-
+    client = _Client(address, scope, wait)
     host_warning = ""
     if retry := sent.retry_for(response.status):
         with suppress(OSError):
-            sent, response = retry, fetch(retry)
+            sent, response = retry, client.fetch(retry)
             advice = "to test your visitors' Host, write --check http://YOUR-HOST"
             host_warning = f"{subject} passes only with the Host {FALLBACK_HOST}: {advice}{sent.path}"
     if response.status not in PASSING:
@@ -114,38 +112,73 @@ def _request(
     if scope is CheckScope.FIRST_RESPONSE:
         return ProbeResult()
     page = page._replace(host=sent.headers["Host"])
-    result = _load_page(subject, check_page(page, sent, response, scope), fetch, wait)
+    result = _load_page(subject, check_page(page, sent, response, scope), client, wait)
     return result._replace(warning="; ".join(filter(None, (result.warning, host_warning))))
 
 
-def _load_page(
-    subject: str, page: PageCheck, fetch: Callable[[CheckRequest], Response], wait: _Wait
-) -> ProbeResult:
+class _Client:
+    """Sends the further requests of a check to `address`. `latest` is the path that it last waited for."""
+
+    def __init__(self, address: Endpoint, scope: CheckScope, wait: _Wait) -> None:
+        self.latest = ""
+        self._address = address
+        self._scope = scope
+        self._wait = wait
+
+    def fetch(self, request: CheckRequest) -> Response:
+        """Return the response to `request`, or raise `OSError`."""
+        self.latest = request.path
+        with socket.create_connection(self._address, CONNECT_TIMEOUT) as connection:
+            request.send(connection)
+            return _first_response(request, connection, self._scope, self._wait)
+
+    def fetch_all(self, requests: Requests) -> Responses:
+        """Return the responses to `requests`. A timeout is raised, because the check may only lack time."""
+        responses = self._fetch_together(requests) if len(requests) > 1 else {}
+        return [responses.get(request) or self._fetch_or_describe(request) for request in requests]
+
+    def _fetch_together(self, requests: Requests) -> dict[CheckRequest, Response]:
+        """Return those responses that do not suggest a limit on concurrent requests."""
+        connections, responses = {}, {}
+        with ExitStack() as stack:
+            with suppress(OSError):
+                for request in requests:
+                    connection = stack.enter_context(socket.create_connection(self._address, CONNECT_TIMEOUT))
+                    request.send(connection)
+                    connections[request] = connection
+            for request, connection in connections.items():
+                self.latest = request.path
+                with suppress(ConnectionError, _NotHttpError), connection:  # a single worker awaits the close
+                    response = _first_response(request, connection, self._scope, self._wait)
+                    if response.status < 500 and response.status not in BUSY_STATUSES:
+                        responses[request] = response
+        return responses
+
+    def _fetch_or_describe(self, request: CheckRequest) -> Response:
+        try:
+            return self.fetch(request)
+        except TimeoutError:
+            raise
+        except OSError as error:
+            return Response(0, failure=_describe(error))
+
+
+def _load_page(subject: str, page: PageCheck, client: _Client, wait: _Wait) -> ProbeResult:
     """Send the requests that `page` needs after its first response, and return its result."""
     deadline = wait.response_deadline()
     try:
-        request = next(page)
+        requests = next(page)
         while time.monotonic() < deadline:
-            request = page.send(_response_or_failure(fetch, request))
+            requests = page.send(client.fetch_all(requests))
     except StopIteration as finished:
         return cast("ProbeResult", finished.value)
-    except TimeoutError as error:
-        return _failure(f"{subject} needs {shown_path(request.path)}, which", error)
+    except OSError as error:
+        return _failure(f"{subject} needs {shown_path(client.latest)}, which", error)
     return ProbeResult(f"{subject} has not finished loading", has_timed_out=True)
 
 
-def _response_or_failure(fetch: Callable[[CheckRequest], Response], request: CheckRequest) -> Response:
-    """Send `request`. A timeout is raised, because it may only show that the check has too little time."""
-    try:
-        return fetch(request)
-    except TimeoutError:
-        raise
-    except OSError as error:
-        return Response(0, failure=_describe(error))
-
-
 def _first_response(request: CheckRequest, first: socket.socket, scope: CheckScope, wait: _Wait) -> Response:
-    """Send `request` until `first` has a response or a later connection passes, and return that response.
+    """Repeat `request`, which `first` has sent, until `first` has a response or a later connection passes.
 
     An application that is loading may accept a connection and never respond to it, so new connections are
     needed. A slow page needs the earlier connections to stay open, and may reject the later ones meanwhile.
@@ -153,7 +186,6 @@ def _first_response(request: CheckRequest, first: socket.socket, scope: CheckSco
     deadline = wait.response_deadline()
     address, connections = first.getpeername()[:2], [first]
     interval, response = HEDGE_INTERVAL, None
-    request.send(first)
     with ExitStack() as later:
         while (remaining := deadline - time.monotonic()) > 0:
             if readable := select.select(connections, [], [], min(remaining, interval))[0]:

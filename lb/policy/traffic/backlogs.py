@@ -32,8 +32,8 @@ EARLY_SIZE = 0.2
 """Up to this share of a backlog, responses may belong to requests from before the server became slow."""
 MIN_BACKLOG = 8
 """Fewer requests can pile up by chance."""
-NEW_SERVER_TIME = 60.0
-"""Seconds after its return to rotation in which a server may be slow because it warms up."""
+NEW_SERVER_TIME = 30.0
+"""Seconds in rotation for which a new process may be slow because it warms up."""
 MAX_WARM_UP_WAIT = 25.0
 """Seconds that a new server may need for its waiting requests. Many clients give up after 30 s."""
 MIN_WARM_UP = 3.0
@@ -100,7 +100,8 @@ def find_backlog(record: ServerRecord, affinity: Affinity, now: float) -> Eviden
 
 def _may_be_warming_up(record: ServerRecord, pile: Pile, now: float) -> bool:
     """Return whether the server is new, and can still respond in time at its speed so far."""
-    if record.state is not State.SERVING or now >= record.history.entered_at + NEW_SERVER_TIME:
+    is_new = record.started_at is not None and now < record.started_at + NEW_SERVER_TIME
+    if not is_new or record.state is not State.SERVING:
         return False
     seconds = now - pile.tally.since
     if seconds < MIN_WARM_UP:

@@ -171,14 +171,15 @@ def _follow_rotation(record: ServerRecord, backend: Backend, now: float) -> Even
     """Apply and return the server's transition to or from `State.OUT`, in which no rule judges it."""
     belongs_out = record.has_other_cause or record.view.traffic in _UNAVAILABLE or not record.view.is_http
     if belongs_out:
+        if record.view.check.state is CheckState.REFUSED:  # unlike a timeout, this shows a restart
+            record.started_at = None
         if record.state in (State.OUT, State.HUNG):  # only `lb.policy.traffic.hung` ends a hang
             return None
         return record.apply(Change.SUPERSEDED, now)
     if record.state is State.OUT:
-        if backend.served > 0:
-            record.history = History(has_joined=not record.deploys, entered_at=now)
-        else:
-            record.history = History()
+        record.history = History(has_joined=backend.served > 0 and not record.deploys)
+        if record.started_at is None:
+            record.started_at = now if backend.served > 0 else -inf
         return record.apply(Change.ENTERS, now)
     return None
 

@@ -11,8 +11,8 @@ stay open for about 16 minutes. Closing cannot be undone, so all of these must h
 A database blocks a client after many connections without a handshake. So the server's own port is probed only
 while the agent is silent and the health check does not pass.
 
-The kernel of a paused host accepts connections only until its queues are full. So a lost member that accepts
-a connection counts as paused until the member returns.
+The kernel of a paused host accepts connections only until its queues are full. So a host that accepts a
+connection counts as paused until its member returns.
 """
 
 from collections.abc import Mapping, Set
@@ -39,7 +39,7 @@ class VanishedServers:
         self._plan: Plan | None = None
         self._planned: Mapping[ServerName, Server] = {}
         self._known: Mapping[ServerName, Server] = {}  # also the removed servers that HAProxy still has
-        self._paused: set[str] = set()
+        self._paused: set[Server] = set()
         self._views: Servers = {}
         self._rules: Mapping[str, BackendRules] = {}
         self._silent_since: Mapping[Server, float] = {}
@@ -54,11 +54,11 @@ class VanishedServers:
             self._plan = plan
             self._planned = {each.full_name: each for each in plan.servers}
             self._known = {name: each for name, each in self._known.items() if name in views} | self._planned
-        self._paused = set(filter(membership.is_lost, self._paused))
+        self._paused = {each for each in self._paused if membership.is_lost(each.member)}
         backends = {name for name, each in rules.items() if each.may_close_streams}
         busy = (self._known.get(name) for name, view in views.items() if view.requests)
         lost = (each for each in busy if each and membership.is_lost(each.member))
-        return [each for each in lost if each.backend in backends and each.member not in self._paused]
+        return [each for each in lost if each.backend in backends and each not in self._paused]
 
     def passes_check(self, server: Server) -> bool:
         """Return whether HAProxy's health check replaces the probe of a server from `to_probe`."""
@@ -68,15 +68,15 @@ class VanishedServers:
     def to_close(
         self,
         silent: Set[Server],
-        paused: Set[str],
+        paused: Set[Server],
         decisions: PolicySnapshot,
         membership: Membership,
         now: float,
     ) -> list[Server]:
         """Return the servers whose connections must be closed now.
 
-        The hosts of the `silent` servers have ignored all probes. The `paused` members have accepted a
-        connection.
+        The hosts of the `silent` servers have ignored all probes. Those of the `paused` servers have
+        accepted a connection.
         """
         self._paused |= paused
         is_isolated = now > isolated_after(membership.last_heard, membership.probe_interval)

@@ -305,6 +305,8 @@ def test_page_above_a_limit_passes_with_a_warning(check):
             ["/v", "/a1", "/l/b"],
         ),
         (f"{IMPORT_MAP}<script type=module>import 'lib/x/b'; import 'off'</script>", ["/x/b"]),
+        (f"{IMPORT_MAP}<script type=module>import '../a'</script>", []),
+        ("<script type=module>`${x ? `import a from './a'` : ''}`</script>", []),
         ("<script type=importmap>[</script><script type=module>import '/a'</script>", ["/a"]),
         ("<script>write('<link rel=stylesheet href=a>')</script>", []),
     ],
@@ -354,6 +356,24 @@ CONTENT_TYPES = [
 def test_asset_fails_if_browsers_refuse_its_content_type(check, html, headers, is_accepted):
     problem = check({"/": page(html), "/a": response(200, *headers)}).problem
     assert ("which browsers refuse with the content type" not in problem) is is_accepted
+
+
+@pytest.mark.parametrize("empty", [response(204, NOSNIFF), response(200, "Content-Length: 0", NOSNIFF)])
+def test_empty_file_may_have_any_content_type_unless_it_is_a_module(check, empty):
+    assert check({"/": page(STANDARD + STYLE), "/a": empty}) == ProbeResult()
+    assert check({"/": page(MODULE), "/a": empty}).problem
+
+
+@pytest.mark.parametrize("rejection", [response(429), response(503), b""])
+def test_assets_are_requested_together_and_alone_if_that_is_rejected(check, server, rejection):
+    html = "".join(f"<script src=/{name}></script>" for name in "abcde")
+    assert check({"/": page(html), "/b": in_turn(rejection, OK), "*": OK}) == ProbeResult()
+    assert "".join(server.paths) == "//a/b/c/d/b/e"
+
+
+def test_suggested_check_keeps_the_query(load):
+    loaded = load({"*": page(FOREIGN)}, url="/?a&b").page
+    assert no_asset_warnings([loaded])[0].endswith("--check 'http://shop.example.com/?a&b'")
 
 
 FOREIGN = "<script src=//cdn.invalid:81/a></script><script src=https://Shop.Example.com/a></script>"

@@ -22,7 +22,9 @@ DOWN, HUNG = "down", "hung"
 
 def page(files=""):
     """Return a page with `files`, which are separated by spaces. A "!" marks a missing file."""
-    assets = (Asset(each.removeprefix("!"), "returns 404" * each.startswith("!")) for each in files.split())
+    assets = (
+        Asset(each[1:], 404, "returns 404") if each[0] == "!" else Asset(each) for each in files.split()
+    )
     return Page("/", "GET /", "shop", "/", assets=tuple(assets), is_html=True)
 
 
@@ -163,6 +165,28 @@ def test_new_loop_fails_the_deploy_its_retry_and_an_undrain():
     assert host.tags == WEB
 
 
+def test_retry_with_another_host_still_fails():
+    host, growing = Host(GOOD), faulty(RedirectFault.GROWING_PATH)
+    assert host.install(growing).exit_code == 124
+    assert host.install(growing, "retry", check=("http://shop/",)).exit_code == 124
+
+
+def test_overloaded_release_excuses_no_missing_file():
+    overloaded = GOOD._replace(assets=tuple(Asset(each.path, 503, "returns 503") for each in GOOD.assets))
+    assert Host(overloaded).install(page("!/static/a.css !/static/b.js")).exit_code == 124
+
+
+def test_undrain_uses_the_excuses_only_after_a_failed_deploy():
+    host, options = Host(PREFIXED), {"check": ("/",), "check_assets": True, "up_timeout": 1}
+    host.install(DOWN)
+    host.releases[OWN] = PREFIXED
+    assert host.run(undrain, **options).exit_code == 0
+    assert host.run(undrain, **options).exit_code == 124
+    host.releases[OWN] = GOOD
+    assert host.run(undrain, **options).exit_code == 0
+    assert host.tags == WEB
+
+
 def test_undrain_leaves_no_tag_of_a_site_without_faults():
     host = Host(GOOD)
     host.install(DOWN)
@@ -270,6 +294,13 @@ def test_up_to_three_containers_are_tried(broken, passes):
         host.add_container(f"old-{number}", DOWN)
     host.add_container("working", PREFIXED)
     assert host.admits("old-0") is passes
+
+
+def test_old_container_that_fails_for_a_moment_is_asked_again_until_it_has_a_page():
+    host = Host(PREFIXED)
+    host.add_container("old", DOWN)
+    host.at(0.3, lambda: host.releases.update({host.others["old"].host: PREFIXED}))
+    assert host.admits("old")
 
 
 def test_only_a_container_in_rotation_at_its_own_address_is_compared():

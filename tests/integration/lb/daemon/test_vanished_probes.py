@@ -51,7 +51,7 @@ async def test_service_is_probed_only_if_nothing_else_shows_its_host(
     server = replace(site.decisions.plan.servers[0], host=host, port=number)
     agents = {"a": port(agent).getsockname()}
     silent, paused = await probe_hosts(agents, [server], lambda _: passes_check)
-    assert (silent == {server}, paused == {"a"}) == (result == "silent", result.startswith("paused"))
+    assert (silent == {server}, paused == {server}) == (result == "silent", result.startswith("paused"))
     if service == "accepts":
         has_connection = False
         with suppress(BlockingIOError), database.accept()[0]:

@@ -18,7 +18,7 @@ from lb.policy.traffic.findings import Kept
 from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.traffic.states import Change, State
-from lb.policy.view import AttemptCounters, ServerName, WorkerView
+from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, WorkerView
 from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, WEB, Balancer
 from tests.unit.properties.models import given_choices
 
@@ -481,6 +481,27 @@ def test_a_backlog_is_not_passed_on_to_a_canary(weight, kept):
     site.show("a", site.views[ServerName("web", "a")], weight=weight)
     assert fall_behind(site, 6) == ("" if kept else "a")
     assert site.kept == kept
+
+
+@pytest.mark.parametrize(("state", "ejected"), [(CheckState.REFUSED, ""), (CheckState.SLOW, "a")])
+def test_only_a_server_that_has_restarted_may_warm_up_again(state, ejected):
+    site = Site(2)
+    running = site.views[ServerName("web", "a")]
+    site.show("a", running, traffic=DOWN.traffic, check=Check(state))
+    site.run(1)
+    site.show("a", running)
+    assert fall_behind(site, 6) == ejected
+
+
+def test_a_new_server_that_was_ejected_gets_no_time_to_warm_up():
+    site = Site(2)
+    site.hold("a", Phase.CHECKING)
+    site.run(1)
+    site.errors = {"a": 1}
+    assert site.run(2) == "a"
+    site.errors = {}
+    assert site.run(BACKOFF.initial) == ""
+    assert fall_behind(site, 6) == "a"
 
 
 def test_a_server_that_is_catching_up_is_not_ejected():

@@ -1,6 +1,7 @@
 """The judge of traffic beside plain HAProxy, on simulated servers that can be overloaded."""
 
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.overload.scenario import Balance, Fault, Host, Scenario, generate
 from benchmarks.overload.world import MAX_LOSS, World, gain
@@ -171,15 +172,12 @@ def test_a_host_that_is_slow_from_its_start_fails_under_one_percent(slowdown, se
     assert world.failed(since=10) < 1
 
 
-def test_a_host_that_stays_a_little_too_slow_is_ejected_after_its_first_minute():
-    world = World(with_new_host(0, seconds=70, slowdown=4.5)).run()
+def test_a_host_that_stays_a_little_too_slow_is_ejected_after_30_seconds():
+    world = World(with_new_host(0, slowdown=5)).run()
     ejected_at = next(time for time, event in world.events if event.change is Change.FALLS_BEHIND)
-    assert 10 + 60 <= ejected_at < 10 + 65
+    assert 10 + 30 <= ejected_at < 10 + 33
 
 
-def test_a_new_host_gets_only_one_chance_to_warm_up():
-    world = World(with_new_host(0, seconds=59, slowdown=10)).run()
-    _, returned_at, ejected_again_at, *_ = (
-        time for time, event in world.events if State.EJECTED in (event.before, event.after)
-    )
-    assert ejected_again_at < returned_at + 5
+def test_a_slow_host_whose_health_checks_time_out_does_not_become_new_again():
+    scenario = replace(with_new_host(0, slowdown=4), loads=((150, 0.45),), checks_queue=True)
+    assert Change.FALLS_BEHIND in changes(World(scenario).run())

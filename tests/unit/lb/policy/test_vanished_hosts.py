@@ -19,7 +19,7 @@ class Site(Balancer):
         self.servers = VanishedServers()
         self.servers.to_probe(self.views, self.decisions.plan, {}, Membership.of(self.rig.node))
         self.connections, self.may_close, self.status, self.heard_ago = 3, True, "failed", 0
-        self.is_silent, self.paused, self.kept_as = True, set(), None
+        self.is_silent, self.is_paused, self.kept_as = True, False, None
         self.view, self.connect_timeout = DOWN, 4
 
     def run(self, seconds, **changes):
@@ -42,7 +42,8 @@ class Site(Balancer):
         rules = {"web": BackendRules(may_close_streams=self.may_close, connect_timeout=self.connect_timeout)}
         probed = self.servers.to_probe(self.views, decisions.plan, rules, membership)
         silent = set(probed if self.is_silent else ())
-        return self.servers.to_close(silent, self.paused, decisions, membership, self.now)
+        paused = set(probed if self.is_paused else ())
+        return self.servers.to_close(silent, paused, decisions, membership, self.now)
 
 
 @pytest.mark.parametrize("kept_as", [None, WaitReason.LAST])
@@ -76,8 +77,8 @@ def test_short_faults_do_not_add_up(interruption):
 
 def test_a_paused_host_whose_queues_fill_keeps_its_connections_until_it_has_returned():
     site = Site()
-    site.run(1, paused={"a"}, is_silent=False)
-    assert site.run(100, paused=set(), is_silent=True) == []
+    site.run(1, is_paused=True, is_silent=False)
+    assert site.run(100, is_paused=False, is_silent=True) == []
     site.run(1, status="alive")
     assert site.run(30, status="failed") == [21]
 
