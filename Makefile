@@ -146,6 +146,7 @@ lock: $(BIN)/uv  ## resolve the lock files anew from pyproject.toml
 	$(RESOLVE) --upgrade --group page -c requirements/dev.lock -o requirements/page.lock
 	$(RESOLVE) --upgrade --group bench -c requirements/dev.lock -o requirements/bench.lock
 	$(RESOLVE) --upgrade --group fuzz -c requirements/dev.lock -o requirements/fuzz.lock
+	$(RESOLVE) --upgrade --group nicegui -c requirements/dev.lock -o requirements/nicegui.lock
 
 clean:  ## remove what the targets above made
 	rm -rf $(VENV) .haproxy .peers .python .mypy_cache .ruff_cache .hypothesis .import_linter_cache dist build

@@ -1,8 +1,9 @@
 # The long tests. The Makefile includes this file.
 
 .PHONY: soak soak-share fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
+.PHONY: application-peers
 
-soak: $(VENV)/compiled system-peers page-peers build-images package  ## all long tests, random examples and 1,000 seeds (several hours)
+soak: $(VENV)/compiled system-peers page-peers application-peers build-images package  ## all long tests, random examples and 1,000 seeds (several hours)
 	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
 
 # The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
@@ -27,6 +28,23 @@ SOAK = $(PYTEST) --level soak --timeout 3600 --durations 20
 
 .peers/docker:
 	tests/tools/current_docker.sh $@
+
+# The real applications of tests/e2e/healthy_sites. No service is installed.
+application-peers: $(addprefix .peers/,mariadb/usr/sbin/mariadbd wordpress/usr/bin/php gitea/bin/gitea nicegui/ready)
+
+.peers/mariadb/usr/sbin/mariadbd:
+	tests/tools/unpack_peer.sh .peers/mariadb mariadb-client-core mariadb-server-core
+
+.peers/wordpress/usr/bin/php:
+	tests/tools/unpack_wordpress.sh .peers/wordpress
+
+.peers/gitea/bin/gitea:
+	micromamba create -q -y -p $(CURDIR)/.peers/gitea --override-channels -c conda-forge gitea=1.25.5
+
+.peers/nicegui/ready: requirements/nicegui.lock | $(VENV)/ready
+	$(PYTHON) -m venv --clear $(@D)
+	$(@D)/bin/pip install -q --require-hashes -r $<
+	@touch $@
 
 soak-containers: build/released/dist .peers/docker
 	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers

@@ -79,6 +79,7 @@ class Row(NamedTuple):
     absence_seconds: float = 30  # of a crashed agent. A vanished host would lose its streams in that time
     traffic: Callable[[], list[Traffic]] = list  # more requests
     slow_traffic: Callable[[], list[Traffic]] = list  # requests that are slow by design, and begin later
+    later_traffic: Callable[[], list[Traffic]] = list  # requests that begin after the event
     hardest: Case = Case()  # the case that is most likely to harm the site
     is_quick: bool = True  # the hardest case waits for no timer, so `make test` runs it
 

@@ -59,7 +59,7 @@ class Trial:
         self._site, self._row, self._case = site, row, case
         self._agent = program_of(release, site.folder / "release") if release else OURS
         self._lb = program_of(release, site.folder / "release", "lb") if release else BALANCER
-        self._check = ["--check", "/"] if release == VERSION_0_10 else ["--check", "/", "--check-assets"]
+        self._assets_flags = [] if release == VERSION_0_10 else ["--check-assets"]
         self._soak_seconds, self._absence_seconds = (1, 4) if is_quick else (10, row.absence_seconds)
         self._tls = client_context() if row.url.startswith("https:") else None
         self._port = HTTPS_PORT if self._tls else HTTP_PORT
@@ -69,7 +69,7 @@ class Trial:
 
     def run(self):
         """Return a text for each kind of harm."""
-        with self._streams_to_other_hosts() as streams:
+        with self.running_site() as streams:
             self._unfinished_before = self._count_unfinished()
             with self._visitors():
                 getattr(self, self._case.event)()
@@ -79,8 +79,11 @@ class Trial:
     # --- The site
 
     @contextmanager
-    def _streams_to_other_hosts(self):
-        """Start the site. A deploy would wait for streams to its own host, and then close them by design."""
+    def running_site(self):
+        """Start the site, and yield streams to all hosts but the first.
+
+        A deploy would wait for streams to its own host, and then close them by design.
+        """
         row = self._row
         row.application.prepare(self._site)
         self._start_balancer()
@@ -149,6 +152,8 @@ class Trial:
                 loads.enter_context(self._load(slow_traffic))
                 self._watch_status()
             yield
+            if later_traffic := row.later_traffic():
+                loads.enter_context(self._load(later_traffic)).wait_for(10)
             load.wait_for(10)
 
     def _load(self, traffic):
@@ -161,7 +166,7 @@ class Trial:
         self._deploy_good_release()
 
     def rollback(self):
-        done = self._deploy("broken", up_timeout=3)
+        done = self.deploy("broken", up_timeout=3)
         assert (done.returncode, "stays drained" in done.stderr) == (124, True), done.stderr
         self._deploy_good_release()
 
@@ -202,13 +207,14 @@ class Trial:
         return self._balancer.ask_haproxy("show info").partition("\nPid: ")[2].partition("\n")[0]
 
     def _deploy_good_release(self):
-        done = self._deploy("v1", UP_TIMEOUT)
+        done = self.deploy("v1")
         if done.returncode:
             self._harm["deploy failed"] = done.stderr.splitlines()[-1]
 
-    def _deploy(self, release, up_timeout):
-        """Run the README's command on the first host."""
-        flags = *self._check, f"--soak={self._soak_seconds}s", f"--up-timeout={up_timeout}s"
+    def deploy(self, release, up_timeout=UP_TIMEOUT, pages=("/",)):
+        """Run the README's command on the first host, with a check for each of `pages`."""
+        checks = *(f"--check={page}" for page in pages), *self._assets_flags
+        flags = *checks, f"--soak={self._soak_seconds}s", f"--up-timeout={up_timeout}s"
         done = self._hosts[0].run(
             *self._agent, "deploy", "--release", release, *flags, "--", RELEASE_SCRIPT, release
         )
