@@ -118,7 +118,7 @@ NO_FILE_IN_EITHER_RELEASE = "deleted-first", "missing-files"
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    ("marker", "release"), product(["none", "forgotten-script", "deleted-first"], BAD_PAGES)
+    ("marker", "release"), list(product(["none", "forgotten-script", "deleted-first"], BAD_PAGES))
 )
 def test_fault_of_the_running_release_excuses_no_bad_release_and_no_retry(site, marker, release):
     shop = Shop(site, "tutorial", marker=marker)
