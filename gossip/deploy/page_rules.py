@@ -124,7 +124,8 @@ def _asset_problem(page: Page, asset: Asset) -> str:
 
 
 def _host_note(page: Page) -> str:
-    return f" for the Host {page.host} (--check http://HOST/PATH sends another)"
+    is_chosen = page.check.startswith("http://")
+    return f" for the Host {page.host}" + ("" if is_chosen else " (--check http://HOST/PATH sends another)")
 
 
 def coverage(page: Page, *, needs_assets: bool) -> str:
@@ -132,7 +133,7 @@ def coverage(page: Page, *, needs_assets: bool) -> str:
     if not page.path:
         return f"only the first status of {shown_path(path_of(page.check))}"
     text = shown_path(page.path)
-    if not needs_assets:
+    if not (needs_assets and page.is_html):
         return text
     text += f" and {counted(len(page.assets) - len(page.failed_assets), 'file')}"
     if page.other_hosts:

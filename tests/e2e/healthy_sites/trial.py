@@ -146,7 +146,10 @@ class Trial:
             return
         visit = Visit(row.url, row.headers, port=self._port, tls=self._tls)
         with ExitStack() as loads:
-            load = loads.enter_context(self._load([Traffic("visit", row.visits, visit), *row.traffic()]))
+            # Without a timeout, few visits are in flight, so TLS handshakes cannot swamp a busy machine.
+            load = loads.enter_context(self._load([Traffic("visit", row.visits, visit)], timeout=None))
+            if traffic := row.traffic():
+                loads.enter_context(self._load(traffic))
             load.wait_for(10)
             if slow_traffic := row.slow_traffic():
                 loads.enter_context(self._load(slow_traffic))
@@ -156,8 +159,8 @@ class Trial:
                 loads.enter_context(self._load(later_traffic)).wait_for(10)
             load.wait_for(10)
 
-    def _load(self, traffic):
-        self._loads.append(self._site.load(traffic, timeout=REQUEST_TIMEOUT))
+    def _load(self, traffic, timeout=REQUEST_TIMEOUT):
+        self._loads.append(self._site.load(traffic, timeout=timeout))
         return self._loads[-1]
 
     # --- The events
@@ -177,7 +180,7 @@ class Trial:
     def reload(self):
         settings = self._balancer.settings
         settings.write_text(
-            settings.read_text().replace("[lb.routes]", '[lb.routes]\n"new.example.org" = "web"')
+            settings.read_text().replace("[lb.routes]", '[lb.routes]\n"/new" = "web"')
         )
         with reloading(self._balancer):
             self._balancer.run(*self._lb, "reload").check_returncode()

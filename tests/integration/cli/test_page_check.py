@@ -22,7 +22,7 @@ from gossip.system.http_check import CheckRequest
 from tests.support.isolation import free_block
 
 FIRST_RESPONSE, REDIRECTS, ASSETS = CheckScope
-HOST_NOTE = " for the Host shop (--check http://HOST/PATH sends another)"
+HOST_NOTE = " for the Host shop"
 SCRIPT = '<script src="/é.js"></script>'
 IMPORT_MAP = (
     '<script type=importmap>{"imports": {"vue": "/v", "/a": "/a1", "lib/": "/l/", "lib/x/": "/x/", "off": 1}}'
@@ -212,7 +212,9 @@ def test_error_names_the_substitute_host(check):
         "/": lambda headers: to("/a") if headers["Host"] == "localhost" else response(400),
         "/a": response(500),
     }
-    assert "500 for the Host localhost" in check(pages, url="/").problem
+    assert (
+        "500 for the Host localhost (--check http://HOST/PATH sends another)" in check(pages, url="/").problem
+    )
 
 
 def test_check_says_that_only_the_substitute_host_has_passed(check):
@@ -385,7 +387,7 @@ FOREIGN += "<link rel=stylesheet href=//shop.example.com/b>"
     [
         ({"/": to("/en?secret"), "/en?secret": page(SCRIPT), "/%C3%A9.js": OK}, "/en and 1 file", ""),
         ({"/": page("<p>")}, "/ and 0 files", "names no stylesheet or script, so no file was checked"),
-        ({"/": response(200, body=b"ok")}, "/ and 0 files", "is not an HTML page, so no file was checked"),
+        ({"/": response(200, body=b"ok")}, "/", "is not an HTML page, so no file was checked"),
         ({"/": to("/blog")}, "only the first status of /", ""),
         (
             {"/": page(FOREIGN)},

@@ -150,6 +150,19 @@ def test_check_warns_only_if_no_page_of_the_service_has_a_file():
     assert "check: web: passed, covering /healthz" in host.lines
 
 
+def test_check_names_the_host_of_the_files_that_it_has_not_checked():
+    host = Host(release := page()._replace(other_hosts=("cdn", "shop.example.com", "shop.example.com")))
+    (warning,) = host.install(release).warnings
+    assert warning.endswith("write --check http://shop.example.com/")
+    assert any(
+        line.endswith("but not 3 files of other hosts, such as shop.example.com") for line in host.lines
+    )
+
+
+def test_loop_that_visitors_may_not_meet_fails_if_the_assets_are_needed_and_nothing_excuses_it():
+    assert Host(DOWN).install(LOOP).exit_code == 124
+
+
 @pytest.mark.parametrize("before", [LOOP, ERROR, DOWN])
 def test_loop_that_visitors_may_not_meet_only_warns_unless_the_page_worked_before(before):
     outcome = Host(before).install(LOOP, check_assets=False)
