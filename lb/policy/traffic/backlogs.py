@@ -8,7 +8,8 @@ a *backlog* once it has grown by several seconds' worth of the server's requests
 Two healthy servers look the same, and need more evidence:
 
 - A new server may be warming up. It has a backlog only once its clients are about to give up.
-- With affinity, long polls or slow uploads can gather on one server. Its responses must be late too.
+- With affinity or a page cookie, long polls or slow uploads can gather on one server. Its responses
+  must be late too.
 """
 
 from collections.abc import Sequence
@@ -17,7 +18,7 @@ from statistics import median_low
 from msgspec.structs import replace
 
 from gossip.drain.comparison import Attempts
-from lb.policy.traffic.inputs import Affinity
+from lb.policy.traffic.inputs import Affinity, BackendRules
 from lb.policy.traffic.queues import MIN_WAITING
 from lb.policy.traffic.roster import Backend
 from lb.policy.traffic.states import Change, Evidence, Pile, ServerRecord, State, Tally
@@ -32,6 +33,8 @@ EARLY_SIZE = 0.2
 """Up to this share of a backlog, responses may belong to requests from before the server became slow."""
 MIN_BACKLOG = 8
 """Fewer requests can pile up by chance."""
+MIN_LATENESS = 0.5
+"""Seconds of unusual delay at a server's latest response, from which that response counts as late."""
 NEW_SERVER_TIME = 30.0
 """Seconds in rotation for which a new process may be slow because it warms up."""
 MAX_WARM_UP_WAIT = 25.0
@@ -79,7 +82,7 @@ def _size(pile: Pile, record: ServerRecord, now: float) -> float:
     return seconds_behind / (PROBATION_BACKLOG_TIME if record.state is State.PROBATION else BACKLOG_TIME)
 
 
-def find_backlog(record: ServerRecord, affinity: Affinity, now: float) -> Evidence | None:
+def find_backlog(record: ServerRecord, rules: BackendRules, now: float) -> Evidence | None:
     """Return the evidence of a backlog, in which the requests that have piled up count as failed."""
     pile = record.history.pile
     if pile is None or pile.at_response is None:
@@ -91,11 +94,16 @@ def find_backlog(record: ServerRecord, affinity: Affinity, now: float) -> Eviden
         return None
     if _may_be_warming_up(record, pile, now):
         return None
-    if affinity is not Affinity.NONE and record.confirmed_delay < BACKLOG_TIME:
+    may_gather = rules.affinity is not Affinity.NONE or rules.has_page_cookie
+    if may_gather and not _responds_late(record):
         return None
     has_working_peers = tally.peers.total - tally.peers.failed >= MIN_BACKLOG
     own = tally.own + Attempts(growth, growth)
     return Evidence(Change.FALLS_BEHIND, tally.since, own, tally.peers) if has_working_peers else None
+
+
+def _responds_late(record: ServerRecord) -> bool:
+    return record.queue is not None and record.queue.served_confirmed_excess >= MIN_LATENESS
 
 
 def _may_be_warming_up(record: ServerRecord, pile: Pile, now: float) -> bool:

@@ -75,11 +75,9 @@ class EjectionRound:
                 update_tallies(record, self._backend, self._now)
             if self._now >= record.until and record.state is not State.EJECTED:
                 yield self._expire(record)
-        affinity = self._backend.rules.affinity
+        rules = self._backend.rules
         self._behind = {
-            each: found
-            for each in self._backend.troubled
-            if (found := find_backlog(each, affinity, self._now))
+            each: found for each in self._backend.troubled if (found := find_backlog(each, rules, self._now))
         }
         self._failing = self._behind | find_evidence(self._backend, self._now)
         for record, experiment in list(self._ejected.items()):

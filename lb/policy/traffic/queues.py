@@ -42,6 +42,7 @@ class Queue:
 
     def __init__(self, now: float) -> None:
         self.served_excess = 0.0  # `excess` at the last good response
+        self.served_confirmed_excess = 0.0  # `confirmed_excess` at that response
         self._delay = 0.0
         self._usual = inf  # until the first good response
         self._ended = 0
@@ -90,7 +91,7 @@ class Queue:
             arrivals.clear()
         self._note_overtaking(view, has_served=has_served)
         if has_served:
-            self.served_excess = self.excess
+            self.served_excess, self.served_confirmed_excess = self.excess, self.confirmed_excess
             self._delays.append(self._delay)
             if now >= self._period_began + PERIOD:
                 self._end_period(now)

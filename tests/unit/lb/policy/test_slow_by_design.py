@@ -15,12 +15,12 @@ QUICK = 0.2
 class MixedSite(Site):
     """Each server gets five ordinary requests a second, and `slow` has more requests for some servers."""
 
-    def __init__(self, earlier_responses=0, affinity=Affinity.NONE):
+    def __init__(self, earlier_responses=0, **rules):
         self.slow = {}  # by server: the seconds that each of five more requests a second takes
         self.ordinary = {}  # by server, instead of QUICK
         self._open, self._averages = [], {}
         super().__init__(2)
-        self.rules = {"web": BackendRules(affinity=affinity)}
+        self.rules = {"web": BackendRules(**rules)}
         self.run(earlier_responses / POLLS_PER_SECOND)
 
     def _exchange(self):
@@ -70,10 +70,12 @@ def test_long_polls_that_begin_are_no_overload(earlier_responses):
 
 
 @each_age
-@pytest.mark.parametrize("affinity", [Affinity.SESSION, Affinity.HASH])
+@pytest.mark.parametrize(
+    "rules", [{"affinity": Affinity.SESSION}, {"affinity": Affinity.HASH}, {"has_page_cookie": True}], ids=str
+)
 @pytest.mark.parametrize("seconds", [6, 25], ids=["long polls", "slow uploads"])
-def test_slow_requests_that_gather_on_one_server_are_no_backlog(earlier_responses, affinity, seconds):
-    site = MixedSite(earlier_responses, affinity)
+def test_slow_requests_that_gather_on_one_server_are_no_backlog(earlier_responses, rules, seconds):
+    site = MixedSite(earlier_responses, **rules)
     site.slow = {"a": seconds}
     assert site.warnings(70) == set()
 
@@ -81,7 +83,7 @@ def test_slow_requests_that_gather_on_one_server_are_no_backlog(earlier_response
 @each_age
 @pytest.mark.parametrize(("servers", "warning"), [("ab", "web"), ("a", "a")])
 def test_late_responses_are_still_reported_within_15_seconds(earlier_responses, servers, warning):
-    assert MixedSite(earlier_responses, Affinity.SESSION).slow_down(servers, 15) == {warning}
+    assert MixedSite(earlier_responses, affinity=Affinity.SESSION).slow_down(servers, 15) == {warning}
 
 
 def test_queues_are_reported_on_a_site_whose_long_polls_have_just_begun():

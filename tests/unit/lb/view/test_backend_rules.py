@@ -5,6 +5,7 @@ import pytest
 from lb.haproxy.api.old_worker_routing import use_server_rule
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.failover.backend_rules import backends_with_own_fallback, read_rules
+from lb.haproxy.render.page_cookie import PAGE_SERVER_RULE
 from lb.policy.traffic.inputs import Affinity, BackendRules
 
 HASHES = ("source", "uri whole", "url_param id", "hdr(host)", "hash path", "rdp-cookie")
@@ -68,3 +69,9 @@ def test_backend_that_is_not_configured_yet_has_the_default_rules(config):
 )
 def test_rules_have_the_connect_timeout(text, seconds):
     assert read_rules(parse_config(text.encode()), {"web": False})["web"].connect_timeout == seconds
+
+
+@pytest.mark.parametrize("line", [PAGE_SERVER_RULE, "balance roundrobin"])
+def test_rules_say_whether_requests_follow_a_page_cookie(line):
+    rules = read_rules(parse_config(f"backend web\n {line}\n".encode()), {"web": False})["web"]
+    assert (rules.has_page_cookie, rules.affinity) == (line == PAGE_SERVER_RULE, Affinity.NONE)
