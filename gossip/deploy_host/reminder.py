@@ -16,7 +16,7 @@ class Reminder:
         self._show = show
         self._due = time.monotonic() + INTERVAL
         self._has_ended = Event()
-        self._thread = Thread(target=self._run, daemon=True)
+        self._thread = Thread(target=self._run, daemon=True)  # a signal may interrupt `__exit__`
 
     def __enter__(self) -> None:
         self._thread.start()

@@ -14,6 +14,7 @@ queue, it would rise with the delay. `Queue.confirmed_excess` leaves out a delay
 
 from collections import deque
 from math import inf
+from typing import NamedTuple
 
 from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
 from lb.policy.view import RESPONSE_TIME_WINDOW, ServerView
@@ -37,6 +38,13 @@ MAX_ARRIVALS = 600
 """Polls whose requests are remembered. At five polls a second, a delay is at most two minutes."""
 
 
+class _Average(NamedTuple):
+    """A server's response time in seconds, and all responses that the server has sent."""
+
+    seconds: float
+    responses: int
+
+
 class Queue:
     """The requests that wait for their response header on one server."""
 
@@ -53,7 +61,7 @@ class Queue:
         self._lowest_failure_rate = 1.0  # of any period
         self._unusual_periods = 1  # since the last usual period began
         self._last_average = inf
-        self._before_excess: ServerView | None = None  # the server when `excess` began
+        self._before_excess: _Average | None = None  # when `excess` began
         self._overtaken = 0.0  # the longest delay since then that responses have overtaken
 
     @property
@@ -89,22 +97,21 @@ class Queue:
         else:
             self._delay = 0.0
             arrivals.clear()
-        self._note_overtaking(view, has_served=has_served)
+        if view.response_time is not None and view.responses is not None:
+            self._note_overtaking(_Average(view.response_time, view.responses), has_served=has_served)
         if has_served:
             self.served_excess, self.served_confirmed_excess = self.excess, self.confirmed_excess
             self._delays.append(self._delay)
             if now >= self._period_began + PERIOD:
                 self._end_period(now)
 
-    def _note_overtaking(self, view: ServerView, *, has_served: bool) -> None:
+    def _note_overtaking(self, latest: _Average, *, has_served: bool) -> None:
         before = self._before_excess
         if not self.excess:
             self._before_excess, self._overtaken = None, 0.0
-        elif before is None or (view.responses or 0) < (
-            before.responses or 0
-        ):  # a reload resets the counters
-            self._before_excess = view
-        elif has_served and _slowdown(before, view) < OVERTAKING_SHARE * self._delay:
+        elif before is None or latest.responses <= before.responses:  # a reload resets the counters
+            self._before_excess = latest
+        elif has_served and _slowdown(before, latest) < OVERTAKING_SHARE * self._delay:
             self._overtaken = max(self._overtaken, self._delay)
 
     def _end_period(self, now: float) -> None:
@@ -120,14 +127,11 @@ class Queue:
         self._period_began, self._delays, self._attempts = now, [], NO_ATTEMPTS
 
 
-def _slowdown(before: ServerView, view: ServerView) -> float:
+def _slowdown(before: _Average, latest: _Average) -> float:
     """Return the seconds by which the average response since `before` was slower than a quick response."""
-    earlier, total = before.responses or 0, view.responses or 0
-    if view.response_time is None or before.response_time is None or total <= earlier:
-        return inf
-    if total <= RESPONSE_TIME_WINDOW:
-        earlier_weight = earlier / total
+    if latest.responses <= RESPONSE_TIME_WINDOW:
+        earlier_weight = before.responses / latest.responses
     else:
-        earlier_weight = (1 - 1 / RESPONSE_TIME_WINDOW) ** (total - earlier)
-    new_part = view.response_time - RESPONSE_TIME_RESOLUTION - earlier_weight * before.response_time
-    return new_part / (1 - earlier_weight) - min(before.response_time, MAX_QUICK_TIME)
+        earlier_weight = (1 - 1 / RESPONSE_TIME_WINDOW) ** (latest.responses - before.responses)
+    new_part = latest.seconds - RESPONSE_TIME_RESOLUTION - earlier_weight * before.seconds
+    return new_part / (1 - earlier_weight) - min(before.seconds, MAX_QUICK_TIME)

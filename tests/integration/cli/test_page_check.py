@@ -2,9 +2,9 @@
 
 import gzip
 import re
-from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, HTTPServer
-from threading import Thread
+from contextlib import ExitStack, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
+from threading import Event, Thread
 
 import pytest
 from hypothesis import given
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gossip.deploy.host import CheckScope, ProbeResult
 from gossip.deploy.page_rules import baseline_of, coverage, judge, no_asset_warnings
-from gossip.deploy_host.http_response import MAX_PAGE_BYTES
+from gossip.deploy_host.http_response import MAX_PAGE_BYTES, parse_response
 from gossip.deploy_host.page_assets import find_links
 from gossip.deploy_host.page_check import MAX_ASSETS
 from gossip.deploy_host.redirects import MAX_REDIRECTS
@@ -20,6 +20,7 @@ from gossip.deploy_host.service_probe import probe
 from gossip.drain.baselines import NO_BASELINE
 from gossip.system.http_check import CheckRequest
 from tests.support.isolation import free_block
+from tests.support.waiting import TIMEOUT, Retry
 
 FIRST_RESPONSE, REDIRECTS, ASSETS = CheckScope
 HOST_NOTE = " for the Host shop"
@@ -28,6 +29,7 @@ IMPORT_MAP = (
     '<script type=importmap>{"imports": {"vue": "/v", "/a": "/a1", "lib/": "/l/", "lib/x/": "/x/", "off": 1}}'
     "</script>"
 )
+EMPTY_MAP = '<script type=importmap>{"imports": {}}</script>'
 PAGE_REQUEST = CheckRequest(("127.0.0.1", 80), "http://shop/en/page", {})
 
 
@@ -112,6 +114,7 @@ def redirects(count):
         },
         {"/": in_turn(*[to("/step")] * 9, OK), "/step": to("/")},
         {"/": in_turn(*[to("/")] * 4, OK)},
+        {"/": to("//shop:443/a"), "/a": OK},
         {"/": to("http://shop/a/../b"), "/b": OK},
         {"/": response(200, "not a header")},
         {"/": response(201, "Location: /")},
@@ -309,6 +312,8 @@ def test_page_above_a_limit_passes_with_a_warning(check):
         (f"{IMPORT_MAP}<script type=module>import 'lib/x/b'; import 'off'</script>", ["/x/b"]),
         (f"{IMPORT_MAP}<script type=module>import '../a'</script>", []),
         ("<script type=module>`${x ? `import a from './a'` : ''}`</script>", []),
+        (f"{IMPORT_MAP}{EMPTY_MAP}<script type=module>import 'vue'</script>", ["/v"]),
+        ("<script src=https:a></script><script src='/a?\udcff'></script>", ["/a??"]),
         ("<script type=importmap>[</script><script type=module>import '/a'</script>", ["/a"]),
         ("<script>write('<link rel=stylesheet href=a>')</script>", []),
     ],
@@ -344,6 +349,16 @@ CONTENT_TYPES = [
     (STANDARD + STYLE, ["Content-Type: text/plain"], False),
     (f"\n<!-- a comment -->{STANDARD}{STYLE}", ["Content-Type: text/plain"], False),
     (STANDARD + STYLE, ["Content-Type: text/css", NOSNIFF], True),
+    (STANDARD + STYLE, ["Content-Type: text/css"], True),
+    (STANDARD + STYLE, ['Content-Type: text/css; a="b,c"', "Link: </a/b>"], True),
+    (f"{STANDARD}<link rel=stylesheet type=text/css href=/a>", ["Content-Type: text/plain"], False),
+    (
+        f'<!DOCTYPE HTML PUBLIC "-//W3C//DTD HTML 4.01 Transitional//EN">{STYLE}',
+        ["Content-Type: text/plain"],
+        True,
+    ),
+    (f"<b> {STANDARD}{STYLE}", ["Content-Type: text/plain"], True),
+    ("<script type=text/javascript src=/a></script>", ["Content-Type: text/plain", NOSNIFF], False),
     (STANDARD + STYLE, [], True),
     (STANDARD + STYLE, [NOSNIFF], False),
     (STYLE, ["Content-Type: text/plain"], True),
@@ -360,17 +375,61 @@ def test_asset_fails_if_browsers_refuse_its_content_type(check, html, headers, i
     assert ("which browsers refuse with the content type" not in problem) is is_accepted
 
 
+@pytest.mark.parametrize("link", ["rel=stylesheet type=text/less", "rel=modulepreload as=json"])
+def test_file_for_another_use_may_have_any_content_type(check, link):
+    pages = {"/": page(f"{STANDARD}<link {link} href=/a>"), "/a": response(200, "Content-Type: x/y", NOSNIFF)}
+    assert check(pages) == ProbeResult()
+
+
+@pytest.mark.parametrize(
+    ("status", "content_type", "wants_html"),
+    [(200, "text/html", False), (404, "text/html", True), (200, "text/css", True)],
+)
+def test_only_the_body_of_a_wanted_page_is_read(status, content_type, wants_html):
+    chunks = iter([response(status, f"Content-Type: {content_type}"), b"<p>"])
+    parse_response(status, chunks, wants_html=wants_html)
+    assert list(chunks) == [b"<p>"]
+
+
+def test_loop_between_http_and_https_is_no_endless_redirect_to_https(check):
+    def there_and_back(headers):
+        return to("http://shop/") if headers["X-Forwarded-Proto"] == "https" else to("https://shop/")
+
+    assert "in a loop at / for the Host" in check({"/": there_and_back}, REDIRECTS).problem
+
+
+def test_tolerated_redirect_to_https_covers_only_the_first_status(load):
+    assert coverage(load(TO_HTTPS, REDIRECTS).page, needs_assets=False) == "only the first status of /"
+
+
 @pytest.mark.parametrize("empty", [response(204, NOSNIFF), response(200, "Content-Length: 0", NOSNIFF)])
 def test_empty_file_may_have_any_content_type_unless_it_is_a_module(check, empty):
     assert check({"/": page(STANDARD + STYLE), "/a": empty}) == ProbeResult()
     assert check({"/": page(MODULE), "/a": empty}).problem
 
 
-@pytest.mark.parametrize("rejection", [response(429), response(503), b""])
+@pytest.mark.parametrize("rejection", [response(429), response(500), b""])
 def test_assets_are_requested_together_and_alone_if_that_is_rejected(check, server, rejection):
     html = "".join(f"<script src=/{name}></script>" for name in "abcde")
     assert check({"/": page(html), "/b": in_turn(rejection, OK), "*": OK}) == ProbeResult()
     assert "".join(server.paths) == "//a/b/c/d/b/e"
+
+
+@pytest.mark.parametrize("files", ["a", "ab"], ids=["alone", "together"])
+def test_file_that_hangs_is_named_and_is_no_fault_that_a_release_could_excuse(monkeypatch, files):
+    monkeypatch.setattr("gossip.deploy_host.service_probe.RESPONSE_TIMEOUT", 0.2)
+    has_ended = Event()
+    with ThreadingHTTPServer((f"{free_block()}.1", 0), Handler) as server, ExitStack() as stack:
+        html = "".join(f"<script src=/{name}></script>" for name in files)
+        server.pages, server.paths = {"/": page(html), "*": lambda _: has_ended.wait(TIMEOUT) and OK}, []
+        Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        stack.callback(server.shutdown)
+        stack.callback(has_ended.set)
+        for attempt in Retry():  # on a busy machine, the page itself can be too late
+            with attempt:
+                result = probe(server.server_address, "/", {}, scope=ASSETS)
+                assert result.problem.endswith("needs /a, which gets no response")
+    assert (result.has_timed_out, result.page) == (True, None)
 
 
 def test_suggested_check_keeps_the_query(load):

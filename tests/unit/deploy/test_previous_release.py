@@ -82,6 +82,7 @@ class Host(VirtualHost):
         pytest.param("/s/a !/s/gone", "!/s/a !/s/gone", False, id="and so are the others now"),
         pytest.param("/s/a !/s/gone", "/s/a !/s/gone !/s/new", False, id="and so is a new file"),
         pytest.param("/s/a !/old/gone", "/s/a !/old/other", False, id="and so is its neighbour"),
+        pytest.param("/a !/gone?1 !/gone?2", "/a !/gone/b", False, id="a file is no directory"),
         pytest.param("/a !/gone !/lost", "/a !/other", False, id="the top level is no directory"),
         pytest.param("!/s/a !/s/b", "/s/a !/s/b", False, id="the old files were deleted"),
         pytest.param("!/css/a !/js/b !/js/c", "/css/a !/js/b", False, id="from several directories"),
@@ -178,6 +179,34 @@ def test_new_loop_fails_the_deploy_its_retry_and_an_undrain():
     assert host.tags == WEB
 
 
+def test_check_without_the_flag_requests_no_file():
+    assert Host(GOOD).install(PREFIXED, check_assets=False).exit_code == 0
+
+
+def test_each_check_remembers_that_it_has_worked():
+    host = Host(GOOD)
+    host.install(DOWN, check=("/", "/other"))
+    assert host.install(LOOP, "retry", check_assets=False).exit_code == 124
+
+
+def test_failed_deploy_of_another_service_does_not_prevent_the_comparison():
+    host = Host(PREFIXED, WEB | {"svc.api": "81"})
+    host.set_hold(hold("failed", targets=["api"]))
+    assert host.run(deploy, "web", check=("/",), check_assets=True, up_timeout=1).exit_code == 0
+
+
+def test_deploy_says_what_fails_while_it_waits_and_warns_of_nothing_else():
+    host = Host(GOOD)
+    assert host.install(PREFIXED).warnings == ()
+    assert any(line.startswith("check: web: waiting: GET / needs /git/a.css") for line in host.lines)
+
+
+def test_deploy_without_a_check_claims_no_coverage():
+    host = Host(GOOD)
+    host.install(GOOD, check=(), check_assets=False)
+    assert not any("covering" in line for line in host.lines)
+
+
 def test_retry_with_another_host_still_fails():
     host, growing = Host(GOOD), faulty(RedirectFault.GROWING_PATH)
     assert host.install(growing).exit_code == 124
@@ -271,6 +300,7 @@ def test_hung_release_delays_its_repair_by_ten_seconds():
     quick = Host(DOWN, {"svc.web": "80 81"})
     quick.install(GOOD, check=("/", "/other"))
     assert host.time - quick.time == pytest.approx(10)
+    assert len(host.probes) == len(quick.probes) - 3
 
 
 def test_tcp_service_gets_only_the_connection_after_the_command():
@@ -278,7 +308,17 @@ def test_tcp_service_gets_only_the_connection_after_the_command():
     host.reports["db"] = Report(Verdict.YES, is_tcp=True)
     host.install(GOOD)
     assert [each for each in host.probes if each[1] == 3306] == [(OWN, 3306, "")]
-    assert Question.SERVERS in {each.question for each in host.requests}
+    assert any("--check is not sent to db" in line for line in host.lines)
+
+
+def test_undrain_sends_the_first_headers_that_a_load_balancer_reports():
+    host, headers = VirtualHost(), (("Host", "shop"),)
+    host.add_balancer("lb-2")
+    host.reports[Question.SERVERS] = lambda name: Report(
+        Verdict.YES, check_headers=headers * (name == "lb-2")
+    )
+    host.run(undrain, check=("/",))
+    assert host.probes == [((OWN, 80), "/", {"Host": "shop"})]
 
 
 # --- A new container
@@ -324,6 +364,14 @@ def test_only_a_container_in_rotation_at_its_own_address_is_compared():
     host.add_container("third party", PREFIXED, tags={"svc.web": "10.9.9.9:80"})
     assert not host.admits()
     assert {address for address, *_ in host.probes} == {OWN}
+
+
+def test_old_container_may_have_another_port_and_a_drained_instance_is_skipped():
+    host = Host(PREFIXED, {"svc.web": "10.0.2.3:80 10.0.2.1:80"})
+    host.releases |= {"10.0.2.1": GOOD, "10.0.2.3": PREFIXED}
+    host.set_hold(hold("running", targets=["web=10.0.2.1:80"], kind="drain"))
+    host.add_container("old", PREFIXED, tags={"svc.web": "81"})
+    assert host.admits(services=["web=10.0.2.3:80"])
 
 
 @pytest.mark.parametrize(("role", "passes"), [("web", True), ("api", False)])

@@ -10,7 +10,7 @@ from gossip.deploy.outcome import RolloutError
 from gossip.deploy.ready import ready
 from gossip.deploy_host import reminder
 from gossip.deploy_host.real_host import RealHost
-from gossip.drain.hold_query import Question, Report, Verdict
+from gossip.drain.hold_query import Counters, Question, Report, Verdict
 from tests.support.waiting import TIMEOUT
 from tests.unit.deploy.virtual_host import VirtualHost, hold
 
@@ -65,11 +65,28 @@ def test_deploy_names_the_load_balancer(question, report, text):
     assert wait_after_15_seconds(host, turn_timeout=30) == text
 
 
+def test_deploy_names_the_running_release():
+    host, seen = VirtualHost(), []
+    host.response_times = {80: 9}
+    host.at(5, lambda: seen.append(host.wait))
+    host.run(deploy, check=("/",))
+    assert seen == ["turn: still waiting for the running release of web to respond to --check"]
+
+
+def test_soak_that_has_outlasted_its_time_names_the_responses():
+    host = VirtualHost()
+    host.reports[Question.USE] = lambda _: Report(
+        Verdict.YES, counters={"web": Counters(0, 0, int(host.time))}
+    )
+    assert wait_after_15_seconds(host, soak=5) == "soak: still waiting for more responses"
+
+
 def test_deploy_names_an_earlier_deploy_of_its_host():
     host = VirtualHost()
     host.set_hold(hold("running"))
     text = wait_after_15_seconds(host, turn_timeout=30)
     assert text == "turn: still waiting for deploy other of web on this host"
+    assert "turn: this host: waiting for deploy other of web" in host.lines
 
 
 def test_deploy_names_a_drain_that_its_command_has_begun():
@@ -98,8 +115,33 @@ def test_ready_names_what_is_missing(changes, text):
     assert wait_after_15_seconds(host, ready, up_timeout=30).startswith(text)
 
 
+class Clock:
+    """Stands for the time and for the event that ends the reminder. `actions` happen at their seconds."""
+
+    def __init__(self, actions):
+        self.now, self.actions = 1000.0, actions
+
+    def monotonic(self):
+        return self.now
+
+    def wait(self, seconds):
+        for _ in range(round(seconds)):
+            self.now += 1
+            self.actions.get(self.now - 1000, int)()
+        return self.now > 1080
+
+
+def test_reminder_comes_15_seconds_after_the_last_line_and_only_with_a_text(monkeypatch):
+    shown = []
+    clock = Clock({20: lambda: host.note_wait("still waiting"), 50: lambda: host.log("progress")})
+    monkeypatch.setattr(reminder, "time", clock)
+    monkeypatch.setattr(reminder, "Event", lambda: clock)
+    host = RealHost(("", ""), "x", lambda line: shown.append((clock.now - 1000, line.split()[-1])), None)
+    host._reminder._run()
+    assert shown == [(30, "waiting"), (45, "waiting"), (50, "progress"), (65, "waiting"), (80, "waiting")]
+
+
 def test_host_repeats_the_wait_while_the_command_blocks_and_not_afterwards(monkeypatch):
-    assert reminder.INTERVAL == 15
     monkeypatch.setattr(reminder, "INTERVAL", 0.01)
     lines = SimpleQueue()
     host = RealHost(("", ""), "x", lines.put, None)

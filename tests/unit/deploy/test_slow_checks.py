@@ -8,6 +8,7 @@ from gossip.deploy.deploy import deploy
 from gossip.deploy.manual import drain, undrain
 from gossip.deploy.outcome import RolloutError
 from gossip.deploy.ready import ready, still_ready
+from gossip.drain.hold_query import Question, Report, Verdict
 from gossip.system.http_check import RESPONSE_TIMEOUT
 from tests.unit.deploy.virtual_host import API, WEB, VirtualHost
 
@@ -47,3 +48,31 @@ def test_hung_service_fails_in_time_and_leaves_time_for_another_that_starts_late
     assert outcome.drained == ("web",)
     assert "no response after 20 s: if it needs longer, raise --up-timeout" in outcome.message
     assert outcome.phases["check"] <= 20 + RESPONSE_TIMEOUT
+
+
+def test_hung_service_leaves_time_for_the_check_of_another_service():
+    host = VirtualHost({"svc.api": "81", "svc.web": "80"})
+    host.on_command = lambda: host.response_times.update({81: 1000, 80: 10})
+    assert host.run(deploy, check=("/",), up_timeout=60).drained == ("api",)
+
+
+@pytest.mark.parametrize(
+    ("up_timeout", "returns_at", "result"), [(120, 60, "ok"), (1, 9, "ok"), (120, 180, "unconfirmed")]
+)
+@pytest.mark.parametrize("step", ["probe", "query"])
+def test_check_waits_for_a_restarting_agent_until_its_deadline_but_at_least_ten_seconds(
+    step, up_timeout, returns_at, result
+):
+    class Host(VirtualHost):
+        def log(self, text):
+            super().log(text)
+            if text.startswith("check: waiting for" if step == "probe" else "check: lb: waiting"):
+                self.is_agent_up = False
+                self.reports.pop(Question.USE, None)
+                self.at(self.time + returns_at, is_agent_up=True)
+
+    host = Host()
+    host.time = 500
+    if step == "query":
+        host.reports[Question.USE] = Report(Verdict.PENDING)
+    assert host.run(deploy, up_timeout=up_timeout).result == result

@@ -23,9 +23,8 @@ def content(site, monkeypatch):
     (site.directory / "authorities").mkdir()
     (site.directory / "list").write_text(f"{site.directory}/listed.pem\n")
     (site.directory / "listed.pem").write_text("first")
-    options = (
-        f"ssl crt {site.directory}/certs crt-list {site.directory}/list ca-file {site.directory}/authorities"
-    )
+    options = f"ssl crt {site.directory}/certs crt-list {site.directory}/list"
+    options += f" ca-file {site.directory}/authorities crl-file {site.directory}/revoked"
     return f"frontend www\n    bind :443 {options}\n".encode()
 
 
@@ -48,6 +47,8 @@ async def started(site, content):
         ("certs/shop", True),
         *((f"authorities/root.{suffix}", True) for suffix in ("pem", "crt", "cer", "crl")),
         ("authorities/index.txt", False),
+        ("revoked", True),
+        ("revoked.key", False),
         ("list", True),
         ("listed.pem", True),
         ("listed.pem.key", True),

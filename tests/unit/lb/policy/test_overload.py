@@ -181,3 +181,9 @@ def test_a_host_that_stays_a_little_too_slow_is_ejected_after_30_seconds():
 def test_a_slow_host_whose_health_checks_time_out_does_not_become_new_again():
     scenario = replace(with_new_host(0, slowdown=4), loads=((150, 0.45),), checks_queue=True)
     assert Change.FALLS_BEHIND in changes(World(scenario).run())
+
+
+def test_a_new_host_is_not_judged_by_its_first_few_responses():
+    world = World(with_new_host(0, slowdown=30)).run()
+    event_time, event = next(each for each in world.events if each[1].change is Change.FALLS_BEHIND)
+    assert event_time - event.evidence.since >= 3

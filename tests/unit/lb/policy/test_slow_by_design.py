@@ -5,9 +5,12 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from gossip.drain.comparison import Attempts
 from lb.policy.traffic.inputs import Affinity, BackendRules
+from lb.policy.traffic.queues import Queue
 from lb.policy.view import RESPONSE_TIME_WINDOW, AttemptCounters
 from tests.unit.lb.policy.test_ejection import POLLS_PER_SECOND, Site
+from tests.unit.lb.queries.harness import UP
 
 QUICK = 0.2
 
@@ -122,3 +125,64 @@ def test_long_polls_that_begin_at_a_reload_are_no_overload():
     site.run(2)
     site.views.update({name: replace(view, responses=0) for name, view in site.views.items()})
     assert site.warnings(30) == set()
+
+
+def test_servers_that_hang_after_long_polls_have_begun_are_overloaded():
+    site = MixedSite(20)
+    site.slow = {"a": 60, "b": 60}
+    site.run(4)
+    site.ordinary = {"a": inf, "b": inf}
+    assert site.warnings(6) == {"web"}
+
+
+class OneQueue(Queue):
+    """A queue whose usual delay is zero, and whose server has a response time of 0.1 s."""
+
+    def __init__(self, responses):
+        super().__init__(0.0)
+        self.responses = responses
+        self.poll(0, 10, 0.1)
+        self.poll(0.2, 20, 0.1)
+
+    def poll(self, now, waiting, response_time):
+        self.responses += 1
+        view = replace(UP, responses=self.responses, response_time=response_time)
+        self.update(view, waiting, Attempts(1), now)
+        return self.confirmed_excess
+
+
+@pytest.mark.parametrize(
+    ("responses", "average", "is_overtaken"),
+    [
+        pytest.param(7, 0.14, True, id="the response has taken 0.5 s"),
+        pytest.param(7, 0.16, False, id="0.7 s"),
+        pytest.param(100_000, 0.101, True, id="HAProxy may only have rounded differently"),
+        pytest.param(100_000, 0.102, False, id="over 1 s"),
+    ],
+)
+def test_response_overtakes_if_it_has_slowed_down_by_under_a_twentieth_of_the_delay(
+    responses, average, is_overtaken
+):
+    assert OneQueue(responses).poll(10, 30, average) == (0 if is_overtaken else 10)
+
+
+def test_response_time_of_a_large_window_is_not_overestimated():
+    assert OneQueue(100_000).poll(100, 30, 0.103) == 0
+
+
+def test_overtaken_delay_may_vary_by_30_percent_also_after_it_has_fallen():
+    queue = OneQueue(7)
+    queue.poll(5, 30, 0.1)
+    assert queue.poll(10, 30, 0.1) == 0
+    queue.update(replace(UP), 30, Attempts(20, 20), 10.2)
+    assert queue.poll(10.4, 30, 0.1) == 0
+    assert queue.poll(25, 30, 5) == pytest.approx(20 - 13)
+
+
+def test_long_polls_that_begin_again_are_compared_with_the_latest_response_time():
+    queue = OneQueue(7)
+    queue.poll(10, 30, 0.4)
+    queue.poll(11, 0, 0.4)
+    queue.poll(12, 10, 0.4)
+    queue.poll(12.2, 10, 0.4)
+    assert queue.poll(14, 10, 0.4) == 0
