@@ -10,6 +10,7 @@ import trio
 
 from gossip.cli.commands.deploy import cancel, deploy, drain, undrain
 from gossip.cli.commands.ready import admit, ready
+from gossip.deploy_host.real_host import run_blocking
 from gossip.drain.hold_query import Counters, Question, Report, Verdict
 from gossip.drain.holds import Kind
 from gossip.errors import CommandFailedError
@@ -28,6 +29,9 @@ class Host(VirtualHost):
 
     def handle_signals(self):
         """Leave the signals to pytest."""
+
+    def run(self, procedure):
+        return run_blocking(procedure)
 
     async def query(self, *arguments):
         await self.sleep(0.5)
