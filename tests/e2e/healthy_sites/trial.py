@@ -179,9 +179,7 @@ class Trial:
 
     def reload(self):
         settings = self._balancer.settings
-        settings.write_text(
-            settings.read_text().replace("[lb.routes]", '[lb.routes]\n"/new" = "web"')
-        )
+        settings.write_text(settings.read_text().replace("[lb.routes]", '[lb.routes]\n"/new" = "web"'))
         with reloading(self._balancer):
             self._balancer.run(*self._lb, "reload").check_returncode()
         time.sleep(self._soak_seconds)
