@@ -49,6 +49,8 @@ CASES = {
     "wrong host name": ("rejects", (0, 25), (198, 7), PAGES),
     "on a large, busy site": ("rejects", (0, 25), (5000, 7), PAGES, 33),
     "on a large, quiet site": ("warns", (0, 5), (500, 7), PAGES, 33),
+    "with more traffic than its only peer": ("rejects", (0, 150), (100, 0), PAGES, 500),
+    "with most of the weight": ("rejects", (0, 90), (10, 0), PAGES, 900),
     "with rare visitors": ("warns", (0, 2), (100, 0), PAGES),
     "with some successes": ("warns", (3, 25), (198, 7), PAGES),
     "without a cookie": ("warns", (46, 30), (145, 9), REQUESTS),

@@ -143,3 +143,11 @@ def test_subscriber_that_lists_the_members_during_a_batch_misses_nothing(before,
     for batch in batching.play(after):
         apply(batch, view)
         assert view == batching.listed()
+
+
+def test_new_subscriber_causes_no_redundant_events_after_its_first_batch():
+    batching = Batching()
+    list(batching.play([(0.0, "a", "start")], then_wait=0.0))
+    batching.held.note_new_subscriber()
+    list(batching.play([], then_wait=PERIOD))
+    assert list(batching.play([(0.0, "a", "fail"), (0.0, "a", "start")])) == [[]]

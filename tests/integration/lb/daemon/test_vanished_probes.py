@@ -36,6 +36,7 @@ def port():
     ("agent", "service", "passes_check", "result"),
     [
         ("refuses", "accepts", False, "there"),
+        ("refuses", "ignores", False, "there"),
         ("accepts", "accepts", False, "paused"),
         ("ignores", "accepts", True, "silent"),
         ("ignores", "accepts", False, "paused after a connection"),

@@ -334,6 +334,21 @@ def test_wait_expires_across_reloads(generated):
     assert time.monotonic() - began > 1.4
 
 
+def test_reload_of_a_worker_that_once_stalled_does_not_shorten_the_wait(generated):
+    generated.start("default-server check inter 100ms", wait="3s", global_lines=("nbthread 1",))
+    worker = generated.worker_pid()
+    os.kill(worker, signal.SIGSTOP)
+    time.sleep(3)
+    os.kill(worker, signal.SIGCONT)
+    generated.crash()
+    began = time.monotonic()
+    reply = generated.send()
+    eventually(lambda: generated.row("FRONTEND", WAIT_NAME)["stot"] != "0")
+    generated.reload()
+    assert reply.result().status == 503
+    assert time.monotonic() - began > 2.9  # a slow machine can only lengthen this time
+
+
 @pytest.mark.soak
 def test_request_waits_through_the_reload_of_a_worker_that_once_stalled(generated):
     """On HAProxy 2.6 and 3.0, a worker's own clock falls behind in each stall that delays a timer."""

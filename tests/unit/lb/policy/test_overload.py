@@ -60,6 +60,15 @@ def test_a_cold_server_warms_up(begins, warm_after):
     assert not cold.is_drained
 
 
+def test_requests_that_pile_up_during_a_warm_up_do_not_count_against_the_server():
+    cold, peer = Host(workers=4, fault=Fault.COLD, begins=10, slowdown=20, warm_after=400), Host(workers=4)
+    world = World(Scenario(hosts=(cold, peer, peer), loads=((50, 0.3),), client_timeout=30)).run()
+    assert changes(world) == [Change.FAILS, Change.WARM_UP, Change.FALLS_BEHIND]
+    warm_up_ended = next(time for time, event in world.events if event.before is State.SPARED)
+    _, ejection = world.events[-1]
+    assert ejection.evidence.since >= warm_up_ended
+
+
 def test_one_client_with_a_cookie_ejects_no_server():
     assert changes(World(site(Host(), 0.3, balance=Balance.COOKIE, bad_client=0.3)).run()) == []
 

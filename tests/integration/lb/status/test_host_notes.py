@@ -1,0 +1,24 @@
+"""A host that asks for its notes learns only about its own ports."""
+
+import pytest
+
+from gossip.drain.health_query import HOST_HEALTH, NOTES, decode_notes
+from gossip.serf.queries import QueryRequest
+from tests.integration.lb.run_harness import balancing
+from tests.support.real_haproxy import free_port
+from tests.support.waiting import TIMEOUT, Retry
+
+pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
+
+
+async def test_each_host_is_told_only_its_own_unreachable_port(site):
+    ports = {"a": free_port(), "b": free_port()}
+    query = QueryRequest(name=HOST_HEALTH, payload=NOTES, wants_acks=False, timeout=TIMEOUT)
+    async with balancing(site) as scene:
+        hosts = {name: await scene.join_server(name, port) for name, port in ports.items()}
+        await scene.runs("a", "b")
+        async for attempt in Retry():
+            with attempt:
+                for name, host in hosts.items():
+                    (response,) = await host.queries.collect(query, 1)
+                    assert decode_notes(response.payload).unconnected_ports == [ports[name]]
