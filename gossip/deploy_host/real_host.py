@@ -30,7 +30,7 @@ from gossip.deploy_host.reminder import Reminder
 from gossip.drain.holds import owner_event
 from gossip.drain.targets import Endpoint
 from gossip.errors import GossipError
-from gossip.ipc.client import Client, CommandRefusedError
+from gossip.ipc.client import BroadcastTimeoutError, Client
 from gossip.ipc.query_bodies import SendQuery
 from gossip.serf.tags import is_balancer
 from gossip.system.signals import SIGNALLED
@@ -38,8 +38,6 @@ from gossip.text.escape import one_line
 from gossip.wire.address import unpack_address
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-BROADCAST_TIMEOUT = "timeout waiting for update broadcast"
-"""The agent's error if it has changed its tags, but has not gossiped them yet."""
 T = TypeVar("T")
 
 
@@ -161,12 +159,8 @@ class RealHost:
 
     async def change_tags(self, tags: Mapping[str, str], delete: Sequence[str], *, wait: bool) -> None:
         """Change the agent's tags in one step."""
-        with self._connected() as client:
-            try:
-                client.change_tags(tags, delete=delete, wait=wait)
-            except CommandRefusedError as error:
-                if BROADCAST_TIMEOUT not in str(error):
-                    raise
+        with self._connected() as client, suppress(BroadcastTimeoutError):
+            client.change_tags(tags, delete=delete, wait=wait)
 
     async def query(
         self, name: str, payload: bytes, members: Collection[str], seconds: float

@@ -39,6 +39,10 @@ RELAYS_SINCE_PROTOCOL = 5
 """The first protocol version that supports relaying."""
 
 
+class ResponseTooLongError(LocalProtocolError):
+    """The response to a query exceeds the size limit. A shorter response can still be sent."""
+
+
 class Answers:
     """Sends this node's replies to queries: at most one ack and one response per query."""
 
@@ -84,8 +88,8 @@ class Answers:
         """Send the response to `query`. Each query can be responded to only once.
 
         Raises:
-            LocalProtocolError: a response was already sent, the deadline has passed, or `payload` is too
-                long.
+            LocalProtocolError: a response was already sent, or the deadline has passed.
+            ResponseTooLongError: `payload` is too long.
         """
         if now > query.deadline:
             raise LocalProtocolError("response is past the deadline")
@@ -94,7 +98,7 @@ class Answers:
         response = QueryResponse(query.ltime, query.id, self._me.name, 0, payload)
         limit = self._config.query_response_size_limit
         if len(encode_serf(response)) > limit:
-            raise LocalProtocolError(f"response exceeds limit of {limit} bytes")
+            raise ResponseTooLongError(f"response exceeds limit of {limit} bytes")
         del self._unanswered[query.ltime, query.id]
         self._send(query, response)
 
