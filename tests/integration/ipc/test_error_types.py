@@ -2,18 +2,21 @@
 
 import pytest
 
-from gossip.deploy_host.real_host import RealHost
-from gossip.ipc.client import CommandRefusedError
+from gossip.ipc.client import BroadcastTimeoutError, Client, CommandRefusedError, UnsupportedCommandError
 from gossip.ipc.protocol import encode_response
 from tests.integration.ipc.scripted_agent import scripted_agent, with_handshake
 
 
-async def change_tags_at_agent_that_responds(error):
-    with scripted_agent(with_handshake(lambda request: encode_response(request, error=error))) as address:
-        await RealHost((address, ""), "hold", print, None).change_tags({"a": "1"}, (), wait=True)
-
-
-async def test_deploy_ignores_only_the_error_that_tags_are_not_gossiped_yet():
-    await change_tags_at_agent_that_responds("timeout waiting for update broadcast")
-    with pytest.raises(CommandRefusedError, match="exceeds limit"):
-        await change_tags_at_agent_that_responds("Encoded length of tags exceeds limit of 512 bytes")
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("timeout waiting for update broadcast", BroadcastTimeoutError),
+        ("Unsupported command", UnsupportedCommandError),
+        ("Encoded length of tags exceeds limit of 512 bytes", CommandRefusedError),
+    ],
+)
+def test_error_has_the_type_of_its_text(text, expected):
+    agent = scripted_agent(with_handshake(lambda request: encode_response(request, error=text)))
+    with agent as address, Client(address) as client, pytest.raises(expected, match=text) as caught:
+        client.change_tags({"a": "1"})
+    assert caught.type is expected
