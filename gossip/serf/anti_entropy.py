@@ -109,6 +109,8 @@ class AntiEntropy:
         if initiated:
             self._swim.last_heard = now
             self._rejoin.heard(remote.nodes, now)
+            if self._swim.catch_up is not None:
+                self._swim.catch_up.receive_rows(remote.nodes)
         ignore_old = joining and not replay
         if self.old_events is not None and self._roster.has_had_company:
             ignore_old |= self.old_events.precede(

@@ -39,6 +39,7 @@ from gossip.serf.effects import (
 )
 from gossip.serf.members import MemberStatus
 from gossip.serf.node import SerfNode
+from gossip.serf.tags import is_balancer
 from gossip.sim.cluster import Cluster
 from gossip.sim.driver import TIME_TOLERANCE
 from gossip.sim.errors import InvariantViolationError
@@ -453,6 +454,9 @@ class PacketRateChecker(Observer):
         gossip = (ceil(1.0 / swim.gossip_interval) + 1) * swim.gossip_nodes
         probes = (ceil(1.0 / swim.probe_interval) + 1) * (1 + swim.indirect_checks + swim.return_pings)
         self._timer_allowance = gossip + probes
+        self._catch_up_allowance = (
+            ceil(10 / swim.probe_interval) + 8 if swim.catch_up else 0
+        )  # pings and checks
         self._fast_rounds = MAX_BURST_ROUNDS + swim.fast_gossip_rate if swim.fast_gossip_rate else 0
         # Per host: packets sent, packets received, and packets received one tick earlier.
         self._before: dict[int, tuple[int, int, int]] = {}
@@ -480,6 +484,8 @@ class PacketRateChecker(Observer):
             self._before[host.number] = (host.packets_sent, host.packets_received, received)
             allowed = self._timer_allowance + fast_allowance + 2 * (host.packets_received - earlier)
             allowed += direct_recipients * self._news.pop(host.number, 0)
+            if host.node is not None and is_balancer(host.node.tags):
+                allowed += self._catch_up_allowance
             if host.packets_sent - sent > allowed:
                 detail = f"{host.name} sent {host.packets_sent - sent} packets in a second, {allowed} allowed"
                 raise InvariantViolationError("no broadcast storms", detail, now)

@@ -58,6 +58,7 @@ def test_full_lifeguard_equals_our_defaults_except_for_alpha_k_and_gossip_rule()
         seek_balancer=False,
         tolerate_clocks=False,
         recall_departures=False,
+        catch_up=False,
         suspicion_mult=5,
         confirmations=3,
         memberlist_gossip=True,

@@ -78,6 +78,7 @@ def test_the_lan_profile_is_the_default_with_verification_and_fast_gossip():
         seek_balancer=True,
         tolerate_clocks=True,
         recall_departures=True,
+        catch_up=True,
         verifiers=VERIFIERS,
         fast_gossip_rate=2,
         direct_rate=2560,
