@@ -32,7 +32,13 @@ def path_exists(path: Path) -> bool:
 
 
 def replace_file(
-    path: Path, data: bytes, *, prefix: str, mode: int = OWNER_ONLY, durable: bool = False
+    path: Path,
+    data: bytes,
+    *,
+    prefix: str,
+    mode: int = OWNER_ONLY,
+    durable: bool = False,
+    set_permissions: Callable[[int], None] | None = None,
 ) -> None:
     """Atomically replace the file at `path` with a file that contains `data`. This call blocks.
 
@@ -42,15 +48,22 @@ def replace_file(
         prefix: The start of the temporary file's name. The name ends in ``.tmp``.
         mode: The permissions of the new file.
         durable: Whether to wait until the content has been written to disk (fsync).
+        set_permissions: Is called with the new file's descriptor, after `mode` has been set.
 
     Raises:
         OSError: the file cannot be written. The old file is unchanged.
     """
     import tempfile  # imported late, because most commands never write a file
 
+    def prepare() -> None:
+        if mode != OWNER_ONLY:
+            os.fchmod(fd, mode)
+        if set_permissions is not None:
+            set_permissions(fd)
+
     fd, name = tempfile.mkstemp(".tmp", prefix, path.parent)
     try:
-        fill_file(fd, data, None if mode == OWNER_ONLY else lambda: os.fchmod(fd, mode), durable=durable)
+        fill_file(fd, data, prepare, durable=durable)
         Path(name).replace(path)
     except BaseException:
         with suppress(OSError):
@@ -82,10 +95,15 @@ def overwrite_file(path: Path, data: bytes) -> None:
         OSError: the file cannot be written, or its mode is read-only. A read-only mode is respected even for
             root.
     """
-    if not path.stat().st_mode & WRITE_PERMISSION_BITS:
-        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+    check_not_read_only(path)
     with path.open("r+b") as file:
         file.write(data)
         file.truncate()
         file.flush()
         os.fsync(file.fileno())
+
+
+def check_not_read_only(path: Path) -> None:
+    """Raise `PermissionError` if the mode of the file at `path` is read-only, which root could ignore."""
+    if not path.stat().st_mode & WRITE_PERMISSION_BITS:
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))

@@ -1,18 +1,19 @@
 """Serf's key file: a JSON list of keys in base64, the primary key first (docs/protocol 4.3)."""
 
 import base64
-import errno
 import json
 from pathlib import Path
 
+from gossip.agent.state.user_file import update_file, write_in_place
 from gossip.errors import ConfigError
 from gossip.settings.json_text import parse_json
-from gossip.system.atomic_file import overwrite_file, replace_file
+from gossip.system.atomic_file import check_not_read_only
 from gossip.system.safe_read import read_text
 from gossip.wire.keyring import Keyring
 
 MAX_KEY_FILE_BYTES = 64 * 1024
 """Enough for a thousand keys. Serf has no limit."""
+OWNER_AND_GROUP = 0o770
 
 
 def read_key_file(path: Path) -> Keyring:
@@ -31,20 +32,14 @@ def read_key_file(path: Path) -> Keyring:
 
 
 def write_key_file(path: Path, ring: Keyring) -> None:
-    """Replace a key file atomically, or overwrite it in place if it cannot be replaced.
+    """Save `ring` in a key file. If the file is replaced, only its owner and group keep their access.
 
     Raises:
         OSError: the file cannot be written. The old file is kept.
     """
     keys = [base64.b64encode(key).decode() for key in ring.keys]
     data = json.dumps(keys, indent=2).encode()
-    try:
-        replace_file(path, data, prefix=f".{path.name}.", durable=True)
-    except OSError as error:
-        if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
-            raise  # overwriting in place would fail too
-        # The file may be bind-mounted into a container, or be in a directory that we cannot write to.
-        overwrite_file(path, data)
+    update_file(path, data, max_mode=OWNER_AND_GROUP)
 
 
 def write_single_key(path: Path, key: bytes) -> None:
@@ -53,4 +48,5 @@ def write_single_key(path: Path, key: bytes) -> None:
     Raises:
         OSError: the file cannot be written, or is marked read-only.
     """
-    overwrite_file(path, base64.b64encode(key) + b"\n")
+    check_not_read_only(path)
+    write_in_place(path, base64.b64encode(key) + b"\n")

@@ -1,7 +1,7 @@
 """Maintains the snapshot file, from which the agent's next run rejoins the cluster (docs/protocol 5.13).
 
 Changes are appended twice a second in a thread, so a slow or full disk does not delay gossip. When the file
-has grown too large, it is compacted by replacing it atomically.
+has grown too large, it is compacted by rewriting it.
 
 The agent can run without a snapshot. A write error, at startup or later, is logged and the write is retried.
 Only a path that is clearly a configuration mistake prevents the agent from starting.
@@ -32,6 +32,7 @@ from gossip.agent.state.snapshot_format import (
     read_snapshot,
     whole_snapshot,
 )
+from gossip.agent.state.user_file import update_file
 from gossip.errors import ConfigError, StartError, os_reason, path_error
 from gossip.serf.effects import (
     Effect,
@@ -46,7 +47,6 @@ from gossip.serf.node import SerfNode
 from gossip.serf.saved_state import KnownPeer
 from gossip.serving.close_on_fork import close_on_fork
 from gossip.settings.duration import Seconds
-from gossip.system.atomic_file import overwrite_file, replace_file
 from gossip.wire.address import Address
 
 FLUSH_INTERVAL = 0.5
@@ -247,13 +247,14 @@ class SnapshotFile:
             os.fsync(self._fd)
 
     def _replace(self, text: bytes) -> None:
-        try:
-            replace_file(self._path, text, prefix=f".{self._path.name}.", mode=self._mode, durable=True)
-        except PermissionError:  # the directory is not writable
-            overwrite_file(self._path, text)
-        fd = _open_locked(self._path)
-        self.close()
-        self._fd, self._size = fd, len(text)
+        if self._path.is_symlink():  # the start has resolved the user's links, so do not follow this one
+            self._path.unlink()
+        update_file(self._path, text, padding=b"\0", new_mode=self._mode)
+        if self._fd is None or not _is_at(self._fd, self._path):  # a file written in place is still locked
+            fd = _open_locked(self._path)
+            self.close()
+            self._fd = fd
+        self._size = len(text)
         self._must_rewrite = False
 
 

@@ -10,6 +10,7 @@ import trio
 import trio.testing
 
 from gossip.agent.state import snapshot as module
+from gossip.agent.state import user_file
 from gossip.agent.state.snapshot import MIN_REPLACED_BYTES, open_snapshot
 from gossip.agent.state.snapshot_format import read_snapshot
 from gossip.agent.tasks import startup_join
@@ -294,7 +295,7 @@ async def test_full_disk_is_logged_once_and_the_agent_continues(path, monkeypatc
 
     with monkeypatch.context() as patches:
         patches.setattr(module.os, "write", write)
-        patches.setattr(module, "replace_file", no_room)
+        patches.setattr(user_file, "replace_file", no_room)
         async with running("a", "127.1.40.15", **settings(path)) as a, running("b", "127.1.40.16") as b:
             await eventually(lambda: path.exists() and logged(path), "a file")
             full.append(True)
@@ -382,7 +383,7 @@ async def test_file_in_a_read_only_directory_is_overwritten_in_place(path, monke
     def refused(*_args, **_kwargs):
         raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr(module, "replace_file", refused)
+    monkeypatch.setattr(user_file, "replace_file", refused)
     monkeypatch.setattr(module, "MIN_REPLACED_BYTES", 0)
     monkeypatch.setattr(module, "BYTES_PER_MEMBER", 1)
     begins(path, b"# a comment\nalive: x 10.0.0.1:7946\n")

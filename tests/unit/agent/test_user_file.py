@@ -1,0 +1,42 @@
+"""A file that is written in place has its old or its new content, whichever call fails."""
+
+import errno
+import os
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from gossip.agent.state.user_file import update_file, write_in_place
+
+
+@pytest.mark.parametrize("failing_call", range(5))
+@pytest.mark.parametrize(("old", "new"), [(b"short", b"much-longer"), (b"much-longer", b"short")])
+def test_content_is_whole_before_each_call_and_after_a_failure(tmp_path, monkeypatch, old, new, failing_call):
+    path, calls, expected = tmp_path / "file", count(), old
+    path.write_bytes(old)
+
+    def watched(call):
+        def run(*arguments):
+            assert path.read_bytes().rstrip() in (old, new)
+            if next(calls) == failing_call:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            return call(*arguments)
+
+        return run
+
+    for name in ("pwrite", "fsync"):
+        monkeypatch.setattr(os, name, watched(getattr(os, name)))
+    with suppress(OSError):
+        write_in_place(path, new)
+        expected = new
+    assert path.read_bytes() == expected
+
+
+def test_link_to_a_pipe_is_not_replaced(tmp_path):
+    pipe, link = tmp_path / "pipe", tmp_path / "link"
+    os.mkfifo(pipe)
+    link.symlink_to(pipe)
+    with pytest.raises(OSError, match="not a regular file"):
+        update_file(link, b"{}")
+    assert link.is_fifo()
