@@ -19,9 +19,7 @@ from math import inf
 
 from msgspec import Struct
 
-from gossip.agent.config.settings import LEAVE_TIMEOUT
-from gossip.drain.protocol import QUERY_TIMEOUT
-from lb.queries.open_queries import MARGIN
+from lb.sim.promised_limits import LEAVE_TIMEOUT, SUCCESSOR_TIMEOUT
 from lb.sim.servers import Departure, ServerProcess, SocketAddress
 
 Found = Mapping[SocketAddress, tuple[ServerProcess, "Expectation"]]
@@ -29,8 +27,6 @@ Found = Mapping[SocketAddress, tuple[ServerProcess, "Expectation"]]
 NEVER = inf
 ARRIVAL_TIME = 2.0
 FAILOVER_TIME = 4.0
-SUCCESSOR_TIMEOUT = QUERY_TIMEOUT - MARGIN
-"""Seconds after which the last server of a backend leaves without a successor."""
 
 
 class Expectation(Enum):

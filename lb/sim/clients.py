@@ -43,7 +43,7 @@ class Clients:
         `is_misrouted` returns whether a response from the wrong service could have been prevented. `history`
         has the lines that explain a broken invariant.
         """
-        self.sent = self.failed = self.wrong = 0
+        self.sent = self.failed = self.wrong = self.abandoned = 0
         self.undelivered = 0  # failed requests that no server has received
         self.cookie = Cookie.NONE
         self.slow_share = SLOW_SHARE
@@ -100,15 +100,14 @@ class Clients:
             if sets_cookie and request.number % 2 and request.sent_to is not None:
                 self._cookies[_session(request)] = request.sent_to.key
             return
-        if reason in (ABANDONED, NO_RESPONSE):
+        if reason == NO_RESPONSE:
             return  # as with a 500, the request has reached a server
         now = self._schedule.now
         if reason == WRONG:
             self.wrong += 1
             invariant = RIGHT_SERVICE if self._is_misrouted(request) else None
         else:
-            self.failed += 1
-            self.undelivered += request.process is None
+            self._count_failure(request, reason)
             servers = self._available[request.backend]
             servers.update(now)
             invariant = AVAILABILITY if was_avoidable(request, reason, servers) else None
@@ -117,6 +116,13 @@ class Clients:
             server = request.process.owner if request.process is not None else "nobody"
             detail = f"{kind} to {request.backend} at {request.since:.3f} s, last sent to {server}: {reason}"
             raise InvariantViolationError(invariant, detail, now, self._history)
+
+    def _count_failure(self, request: SimulatedRequest, reason: str) -> None:
+        if reason == ABANDONED:
+            self.abandoned += 1
+        else:
+            self.failed += 1
+            self.undelivered += request.process is None
 
 
 def _session(request: SimulatedRequest) -> tuple[str, int]:

@@ -98,7 +98,7 @@ class DeployCheck:
         """Check that a successful `deploy` has waited for each load balancer's check of the new release.
 
         The deploy cannot wait for a load balancer that it does not know, or that is still absent at its exit.
-        An earlier absence is no excuse: a load balancer that has come back must check the release too.
+        A load balancer that was absent for a while, and is back before the exit, must check the release too.
         """
         if outcome.exit_code:
             return

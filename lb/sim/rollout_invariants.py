@@ -9,14 +9,13 @@ from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
 from gossip.drain.holds import RELEASE_SEPARATOR
-from gossip.drain.turns import deploy_limit
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import TICK
 from gossip.sim.errors import InvariantViolationError
-from lb.queries.backend_hosts import ABSENT_TIME
-from lb.sim.balancer import PLAN, SimulatedBalancer
+from lb.sim.balancer import SimulatedBalancer
 from lb.sim.deploy_host import SimulatedDeploy, Site
 from lb.sim.deploy_invariants import DRAIN_UNCONFIRMED
+from lb.sim.promised_limits import ABSENT_TIME, max_deploys
 from lb.sim.roles import POOL
 
 WITHIN_LIMIT = "at most max_unavailable commands run on hosts that served, while the cluster is connected"
@@ -68,7 +67,7 @@ class RolloutCheck:
             self._fail(WITHIN_LIMIT, f"two commands run on one host: {', '.join(map(str, running))}")
         for balancer in self._balancers:
             counted = [each for each in running if self._counts_toward_limit(each, balancer)]
-            if len(counted) > deploy_limit(PLAN.max_unavailable, len(peers)):
+            if len(counted) > max_deploys(len(peers)):
                 detail = f"{balancer} has allowed {', '.join(map(str, counted))}"
                 self._fail(self._limit_rule(WITHIN_LIMIT), detail)
 

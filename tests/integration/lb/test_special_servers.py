@@ -11,6 +11,7 @@ import pytest
 
 from tests.integration.lb.haproxy.configured_site import ConfiguredSite
 from tests.support.certificates import ROOT_CA, authority, issue
+from tests.support.exchanges.player import haproxy_version
 from tests.support.load import HTTP_PORT
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
@@ -117,6 +118,8 @@ def test_large_headers_pass_in_both_directions(balancer, serve):
         return status_of(balancer, Padding=LARGE), status_of(balancer, "/large")
 
     advertise(balancer, serve())
-    eventually(lambda: statuses() in [(400, 502), (431, 502)])  # 431 since HAProxy 3.2
+    version = tuple(map(int, haproxy_version().split(".")))
+    too_large = 431 if version >= (3, 2) else 400
+    eventually(lambda: statuses() == (too_large, 502), what=statuses)
     apply(balancer, LARGE_HEADERS)
     eventually(lambda: statuses() == (204, 204))

@@ -62,6 +62,7 @@ def test_a_crash_is_one_swap_after_the_detector_has_converged():
         "backends emptied by failures alone": 0,
         "failed for lack of a server": 0,
         "answered by the wrong service": 0,
+        "abandoned by their clients": 0,
         "ejections": 0,
     }
 

@@ -11,8 +11,10 @@ from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario
 from lb.policy import rules
 from lb.policy.traffic.identity import UnverifiedServers
+from lb.sim.availability import AVAILABILITY
 from lb.sim.deploy_generator import generate_any
 from lb.sim.fleet import BalancerFleet
+from lb.sim.haproxy import ABANDONED, SimulatedHAProxy
 from lb.sim.roles import BACKEND, BALANCER, POOL, WAIT_FOR_SERVER, is_balancer
 from lb.sim.routing import NOT_LEAVING, OWN_APPLICATION
 from tests.unit.lb.sim import test_deploys
@@ -114,6 +116,20 @@ def test_requests_outlast_a_crash_although_haproxy_is_reloaded_meanwhile(is_sile
 def test_an_application_whose_agent_stays_dead_serves_again(disturbance):
     scenario = site(*crashes(), order(3, disturbance), order(6, f"take-over n1 n1 n1 {NEVER}"))
     assert balancer_after(scenario).haproxy.is_serving("web")
+
+
+def test_clients_may_give_up_only_while_no_server_works(monkeypatch):
+    scenario = site(order(0, "client-timeout 2"), *crashes(), order(4, "take-over n1 n1 n1 0"))
+    scenario = replace(scenario, duration=AT + WAIT)
+    assert balancer_after(scenario).clients.abandoned > 50
+
+    def hold_all(haproxy, request):
+        haproxy._waiting.hold(request)
+
+    monkeypatch.setattr(SimulatedHAProxy, "is_serving", lambda *_: False)
+    monkeypatch.setattr(SimulatedHAProxy, "send", hold_all)
+    failure, _ = play(replace(site(order(-AT, "client-timeout 2")), duration=AT))
+    assert (failure.rule, ABANDONED in failure.detail) == (AVAILABILITY, True)
 
 
 def test_a_leaving_server_gets_no_waiting_request(monkeypatch):

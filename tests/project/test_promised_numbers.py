@@ -1,0 +1,154 @@
+"""Each number that the manual promises is a literal here, next to the manual's words and the constant.
+
+Most tests import the product's constants, so they pass with any value. The generated reference pages have
+their own tests.
+"""
+
+from pkgutil import resolve_name
+
+import pytest
+
+from tests.support.paths import ROOT
+
+MIB = 2**20
+PROMISES = {
+    "reference/deploys.md": [
+        ("then wait 5 s for a deploy to appear", "lb.queries.turn_report:APPEAR_TIME", 5),
+        ("follows up to 20 redirects", "gossip.deploy_host.redirects:MAX_REDIRECTS", 20),
+        ("A soak needs 20 responses", "gossip.deploy.soak:MIN_RESPONSES", 20),
+        ("waits up to 60 s longer", "gossip.deploy.soak:MAX_EXTENSION", 60),
+        ("served well there for 30 s", "lb.queries.release_history:PROVING_TIME", 30),
+        ("gone for five minutes", "lb.queries.backend_hosts:REBOOT_TIME", 300),
+        ("its agent is down for 30 s", "lb.queries.backend_hosts:ABSENT_TIME", 30),
+        ("After 10 s, a deploy continues", "gossip.deploy.balancers:ABSENT_AFTER", 10),
+        ("waits 3 s before and after", "gossip.drain.protocol:SCRIPT_TIME", 3),
+    ],
+    "reference/failures.md": [
+        ("new connections for 21 s", "lb.policy.traffic.vanished:CLOSE_AFTER", 21),
+        ("After 600 s", "lb.haproxy.api.deletion:MAX_UNVERIFIED_TIME", 600),
+        ("8 s later than usual", "lb.policy.rules:SESSION_TIME", 8),
+        ("by up to 5.5 s", "gossip.drain.protocol:QUERY_TIMEOUT", 5.5),
+        ("within 3.5 s of a leave", "lb.policy.rules:STOP_TIME", 3.5),
+        ("after 8 s if that is sooner", "lb.policy.rules:MAX_HANDOVER_TIME", 8),
+        ("5 s after its stop timeout", "gossip.agent.docker.containers:STOP_MARGIN", 5),
+        ("serves nothing for 5 s", "lb.policy.traffic.evidence:SILENCE_TIME", 5),
+        ("(20 s if new)", "lb.policy.traffic.evidence:WARM_UP_TIME", 20),
+        ("2.5 s behind", "lb.policy.traffic.backlogs:BACKLOG_TIME", 2.5),
+        ("In its first 30 s", "lb.policy.traffic.backlogs:NEW_SERVER_TIME", 30),
+        ("would take over 25 s", "lb.policy.traffic.backlogs:MAX_WARM_UP_WAIT", 25),
+        ("tried again after 10, 20 and 40 s", "lb.policy.traffic.ejection:BACKOFF.initial", 10),
+        ("and then every minute", "lb.policy.traffic.ejection:BACKOFF.maximum", 60),
+        ("hangs for a minute", "lb.haproxy.failover.watchdog:HEARTBEAT_TIMEOUT", 60),
+        ("the servers stay for 30 s", "lb.policy.traffic.busy:MAX_UNREACHABLE_TIME", 30),
+        ("but for more than 5 s", "lb.policy.server_set:WARN_AFTER", 5),
+        ("After 5 minutes, one reachable member", "lb.policy.partition:RECENT_FAILURE_TIME", 300),
+    ],
+    "reference/haproxy.md": [
+        ("the first 5 s of a drain", "lb.policy.page_drains:GRACE_PERIOD", 5),
+    ],
+    "reference/limits.md": [
+        ("Members | 16,384", "gossip.swim.config:SwimConfig().max_members", 16_384),
+        ("User event | 512 bytes", "gossip.serf.config:SerfConfig().user_event_size_limit", 512),
+        ("a query | 1,024 bytes", "gossip.serf.config:SerfConfig().query_size_limit", 1024),
+        ("a query | 1,024 bytes", "gossip.serf.config:SerfConfig().query_response_size_limit", 1024),
+        ("4,096 each of intents", "gossip.serf.config:SerfConfig().max_queue_depth", 4096),
+        ("for 7 days", "gossip.serf.config:SerfConfig().lost_timeout", 7 * 86_400),
+        ("Servers in one backend | 1,000", "lb.policy.plan:PlanConfig().max_servers_per_backend", 1000),
+        ("512 bytes each", "gossip.wire.messages:MAX_NAME_BYTES", 512),
+        ("512 bytes each", "gossip.wire.messages:MAX_META_BYTES", 512),
+        ("256 members per change", "gossip.swim.config:MAX_RECIPIENTS", 256),
+        ("2,560 datagrams per second", "gossip.swim.config:DIRECT_RATE", 2560),
+        ("8 rounds in a burst", "gossip.swim.fast_gossip:MAX_BURST_ROUNDS", 8),
+        ("to a new member | 1 MiB", "gossip.serf.events:MAX_HISTORY_BYTES", MIB),
+        ("256 members, for 7 days", "gossip.serf.lost_members:MAX_LOST", 256),
+        ("20 % per member", "gossip.agent.node.rate_limit:MEMBER_SHARE", 0.2),
+        ("20 % per member or other host", "gossip.agent.node.rate_limit:UNKNOWN_HOST_SHARE", 0.2),
+        ("40 % for all non-members", "gossip.agent.node.rate_limit:ALL_UNKNOWN_HOSTS_SHARE", 0.4),
+        ("TCP streams | 128", "gossip.agent.node.streams:MAX_INCOMING_STREAMS", 128),
+        ("at most 64 from one address", "gossip.agent.node.streams:MAX_STREAMS_PER_SOURCE", 64),
+        ("IPC clients | 128", "gossip.agent.ipc.server:MAX_CONNECTIONS", 128),
+        ("IPC handshake | 10 s", "gossip.agent.ipc.connection:AUTH_TIMEOUT", 10),
+        ("3 wrong tokens", "gossip.agent.ipc.connection:MAX_WRONG_TOKENS", 3),
+        ("HTTP clients | 64", "gossip.agent.http.app:MAX_CONNECTIONS", 64),
+        ("at most 48 from one address", "gossip.agent.http.app:MAX_CONNECTIONS_PER_SOURCE", 48),
+        ("32 events per member", "gossip.agent.diagnosis.member_history:MAX_ENTRIES_PER_MEMBER", 32),
+        ("4,096 in total", "gossip.agent.diagnosis.member_history:MAX_ENTRIES", 4096),
+        ("`--check` | 300 s", "gossip.deploy_host.service_probe:MAX_RESPONSE_TIME", 300),
+        ("30 s after a failed command", "gossip.deploy.deploy:UNTOUCHED_CHECK_TIME", 30),
+        ("`--check-assets` | 2 MiB", "gossip.deploy_host.http_response:MAX_PAGE_BYTES", 2 * MIB),
+        ("100 files", "gossip.deploy_host.page_check:MAX_ASSETS", 100),
+        ("previous release | 10 s", "gossip.deploy.previous_release:COMPARISON_TIME", 10),
+        ("16 per service", "gossip.drain.baselines:MAX_WORDS", 16),
+        ("(`--docker`) | 1,024", "gossip.agent.docker.containers:MAX_CONTAINERS", 1024),
+        ("in maintenance | 200", "lb.policy.absent_servers:MAX_SERVERS", 200),
+        ("for 5 minutes each", "lb.policy.absent_servers:KEEP_TIME", 300),
+        ("is deleted | 10,000", "lb.haproxy.api.deletion:MAX_LISTED_REQUESTS", 10_000),
+        ("1,000 that HAProxy serves itself", "lb.haproxy.api.deletion:MAX_INSPECTED_APPLETS", 1000),
+        ("15,000 bytes", "lb.haproxy.config.pages:MAX_PAGE_BYTES", 15_000),
+        ("`gossip-lb drain` | 200", "lb.peers.drain_store:MAX_DRAINS", 200),
+        ("`rollback` | 50", "lb.haproxy.files.history:MAX_FILES", 50),
+        ("10 MiB together", "lb.haproxy.files.history:MAX_FILES_BYTES", 10 * MIB),
+        ("at least 500 changes", "lb.haproxy.files.history:MAX_ENTRIES", 500),
+        ("warn from 90%", "lb.status.connections:NEARLY_FULL", 0.9),
+        ("Jinja2 template | 1 MiB", "gossip.system.safe_read:MAX_FILE_BYTES", MIB),
+        ("settings directory | 1,000", "gossip.agent.config.sources:MAX_FILES", 1000),
+        ("next to it | 4 MiB", "lb.haproxy.files.swap:MAX_CONFIG_BYTES", 4 * MIB),
+        ("next to it | 4 MiB", "lb.state_files.state_file:MAX_STATE_BYTES", 4 * MIB),
+        ("Backends | 64", "lb.policy.plan:MAX_BACKENDS", 64),
+        ("one backend | 500", "lb.haproxy.render.values:MAX_CARRIED_LINES", 500),
+        ("`proxy_protocol_from` | 1,000 each", "lb.haproxy.render.routes:MAX_ROUTES", 1000),
+        ("`proxy_protocol_from` | 1,000 each", "lb.haproxy.render.https:MAX_TRUSTED_PROXIES", 1000),
+        ("`basic_auth_paths` | 100 each", "lb.haproxy.render.basic_auth:MAX_ENTRIES", 100),
+        ("1,024 characters", "lb.haproxy.render.routes:MAX_PATH", 1024),
+        ("5 at once", "lb.certificates.automatic.scheduler:MAX_TASKS", 5),
+        ("300 in 3 hours", "lb.certificates.automatic.scheduler:MAX_ORDERS", 300),
+        ("300 in 3 hours", "lb.certificates.automatic.scheduler:ORDER_WINDOW", 3 * 3600),
+        ("retries stop at 200", "lb.certificates.automatic.scheduler:MAX_ORDERS_FOR_RETRIES", 200),
+        ("are ordered | 500", "lb.certificates.decisions:MAX_CERTIFICATES", 500),
+        ("key file | 64 KiB", "lb.certificates.store:MAX_PEM_BYTES", 64 * 1024),
+        ("1,000 and 200", "lb.certificates.copies:MAX_UNUSED_FILES", 1000),
+        ("1,000 and 200", "lb.certificates.list_files:MAX_CRT_LISTS", 200),
+    ],
+    "howto/containers-own-image.md": [
+        ("until 32 MiB are free", "gossip.run.supervisor:AGENT_MEMORY", 32 * MIB),
+    ],
+    "howto/deploy.md": [
+        ("every 15 s", "gossip.deploy_host.reminder:INTERVAL", 15),
+    ],
+    "howto/event-handlers.md": [
+        ("1 s without changes", "gossip.agent.coalesce:QUIET", 1),
+        ("at most 3 s", "gossip.agent.coalesce:PERIOD", 3),
+        ("(60 s)", "gossip.agent.event_handlers.scripts:DEFAULT_TIME_LIMIT", 60),
+    ],
+    "howto/operate-an-agent.md": [
+        ("up to 7.5 s", "gossip.agent.config.settings:LEAVE_TIMEOUT", 7.5),
+        ("again every 5 s", "gossip.agent.node.seed_checks:CHECK_INTERVAL", 5),
+        ("buffers up to 1 MiB", "gossip.serving.log.writer:MAX_QUEUED_BYTES", MIB),
+    ],
+    "howto/operate-haproxy.md": [
+        ("the last 15 s", "lb.policy.error_rate:WINDOW", 15),
+        ("at least 3 errors", "lb.policy.error_rate:MIN_ERRORS", 3),
+        ("an error rate of 5%", "lb.policy.error_rate:MIN_ERROR_SHARE", 0.05),
+        ("give up on 90%", "lb.policy.error_rate:MIN_ABANDONED_SHARE", 0.9),
+        ("2 s longer than usual", "lb.policy.traffic.judge:OVERLOAD_DELAY", 2),
+    ],
+}
+"""For each page below docs/: its words, the constant, and the value in seconds, bytes or items."""
+
+
+def value_of(name):
+    """Return the constant ``module:NAME``, or the default ``module:Class().field``."""
+    owner, _, field = name.partition("().")
+    return getattr(resolve_name(owner)(), field) if field else resolve_name(name)
+
+
+@pytest.mark.parametrize("page", PROMISES)
+def test_manual_still_makes_each_promise(page):
+    text = " ".join((ROOT / "docs" / page).read_text().split())
+    assert [words for words, _, _ in PROMISES[page] if words not in text] == []
+
+
+@pytest.mark.parametrize("page", PROMISES)
+def test_product_has_the_promised_numbers(page):
+    promised = {constant: value for _, constant, value in PROMISES[page]}
+    assert {constant: value_of(constant) for constant in promised} == promised
