@@ -122,7 +122,8 @@ class Comparison:
                     ]
                     if clients is Clients.PROVIDER:
                         traffic = [provider.route(each) for each in traffic]
-                    loads[clients].append(stack.enter_context(Load(survivors, traffic, CLIENT_TIMEOUT)))
+                    load = Load(survivors, traffic, CLIENT_TIMEOUT, max_stall=CLIENT_TIMEOUT)
+                    loads[clients].append(stack.enter_context(load))
             time.sleep(3)  # the clients open their connections
             yield
         for clients, (ours, plain) in loads.items():

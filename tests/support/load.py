@@ -1,8 +1,10 @@
 """The tests' load generator: clients that send at fixed rates, with a limit for the requests in flight.
 
 The clients use all given load balancers, and try the next one if a connection is refused, as with several DNS
-records. They never retry a request that a load balancer may have begun to process. Tests that run inside Trio
-and need only plain requests use the generator of the demo, `lb.demo.load`.
+records. They never retry a request that a load balancer may have begun to process. A request that waits for
+longer than `MAX_STALL` fails the test, even if it then succeeds.
+
+Tests that run inside Trio and need only plain requests use the generator of the demo, `lb.demo.load`.
 """
 
 from __future__ import annotations
@@ -27,6 +29,8 @@ HTTP_PORT, HTTPS_PORT = 8080, 8443
 HOST_NAME = "shop.example.com"
 REQUEST_TIMEOUT = 40.0
 """Seconds after which a client gives up. This is longer than any timeout of the load balancer."""
+MAX_STALL = 15.0
+"""Seconds that a request may take by default. A starved machine delays a request by a few seconds."""
 MAX_CATCH_UP = 0.5
 """Seconds of requests that are sent at once after a stall of the machine. Older requests are left out."""
 MIN_IN_FLIGHT = 10
@@ -42,6 +46,10 @@ class LostError(Exception):
     """The request did not get a complete and successful response. The message gives the reason."""
 
 
+class StallError(AssertionError):
+    """A request has waited for longer than its test allows."""
+
+
 @dataclass
 class Exchange:
     """One request and its result. The times are those of `time.time`."""
@@ -55,6 +63,10 @@ class Exchange:
     body: bytes = b""
     location: str = ""  # of a redirect
     problem: str = ""  # an HTTP status other than 200, or what happened instead of a response
+
+    @property
+    def seconds(self) -> float:
+        return self.ended - self.sent
 
 
 class Traffic(NamedTuple):
@@ -182,15 +194,20 @@ class Load:
         traffic: Sequence[Traffic],
         timeout: float | None = None,
         max_in_flight: float | None = None,
+        max_stall: float = MAX_STALL,
     ) -> None:
         """While `max_in_flight` requests are waiting, further requests are skipped and counted in `skipped`.
 
         The default limit is `MAX_CATCH_UP` seconds of traffic, so that the load does not overload a slow
         machine. A test of slow, hung or overloaded servers passes a `timeout`. The default limit then covers
         all requests that can wait for so long, and the clients never slow down.
+
+        The end of the block raises `StallError` if a request took longer than `max_stall` seconds. A test
+        that delays requests on purpose passes its own limit, or the timeout if clients may give up.
         """
         rate = sum(each.rate for each in traffic)
         self._max_in_flight = max_in_flight or max(MIN_IN_FLIGHT, rate * (MAX_CATCH_UP + (timeout or 0)))
+        self._max_stall = max_stall
         self.skipped = 0
         self.exchanges: list[Exchange] = []
         self.random = Random(1)
@@ -205,9 +222,23 @@ class Load:
         self._started.wait()
         return self
 
-    def __exit__(self, *_error: object) -> None:
+    def __exit__(self, error_type: type[BaseException] | None, *_error: object) -> None:
         self._token.run_sync_soon(self._stopped.set)  # raises if a client has crashed
         self._thread.join()
+        if error_type is None:
+            self._check_stalls()
+
+    def _check_stalls(self) -> None:
+        if self._timeout <= self._max_stall:
+            return  # a client gives up first, and its request counts as failed
+        stalled = [exchange for exchange in self.exchanges if exchange.seconds > self._max_stall]
+        if stalled:
+            first = stalled[0]
+            raise StallError(
+                f"{len(stalled)} requests waited for more than {self._max_stall:g} s, and the slowest for "
+                f"{self.slowest:.1f} s ({self}). The first was a {first.kind} to {first.balancer} at "
+                f"{time.strftime('%T', time.gmtime(first.sent))} UTC. If that is intended, pass max_stall."
+            )
 
     @property
     def failures(self) -> list[Exchange]:
@@ -220,7 +251,7 @@ class Load:
 
     @property
     def slowest(self) -> float:
-        return max(exchange.ended - exchange.sent for exchange in self.exchanges)
+        return max(exchange.seconds for exchange in self.exchanges)
 
     def __str__(self) -> str:
         skipped = f", {self.skipped} skipped" if self.skipped else ""

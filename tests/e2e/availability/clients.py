@@ -27,6 +27,7 @@ from tests.support.load import (
 RPC_PORT, LINES_PORT = 8081, 8082
 SLOW_SHARE = 0.1
 """The share of requests that ask for a delay, so that a request is always in progress."""
+UPLOAD_TIME = 3.2
 HTTP2_CONNECTIONS = 3
 OPEN_WEB_SOCKETS = 4
 
@@ -151,7 +152,7 @@ def web_traffic() -> list[Traffic]:
         Traffic("GET, closing", 15, Http(slow_share=SLOW_SHARE)),
         Traffic("GET over HTTP/2", 15, Multiplexed("GET", HTTPS_PORT)),
         Traffic("POST over HTTP/2", 5, Multiplexed("POST", HTTPS_PORT)),
-        Traffic("upload", 0.7, Http("POST", upload_seconds=3.2)),
+        Traffic("upload", 0.7, Http("POST", upload_seconds=UPLOAD_TIME)),
     ]
 
 

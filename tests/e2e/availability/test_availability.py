@@ -12,11 +12,11 @@ from collections import Counter
 
 import pytest
 
-from tests.e2e.availability.clients import all_traffic, web_traffic
+from tests.e2e.availability.clients import UPLOAD_TIME, all_traffic, web_traffic
 from tests.e2e.availability.operations import Operations, restart_haproxy
 from tests.e2e.availability.oracle import REACTION_TIME, failures_among
 from tests.e2e.availability.scenario import POOLS, Step, generate, play, read
-from tests.support.load import Exchange
+from tests.support.load import MAX_STALL, Exchange
 from tests.support.site import Site
 
 SEED = int(os.environ.get("PROMISE_SEED", "1"))
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.haproxy, pytest.mark.system]
 def assert_available(site: Site, steps: list[Step]) -> str:
     """Play `steps` under load, and return a summary."""
     operations = Operations(site, POOLS)
-    with site.load(all_traffic(), max_in_flight=80) as load:
+    with site.load(all_traffic(), max_in_flight=80, max_stall=UPLOAD_TIME + MAX_STALL) as load:
         load.wait_for(200)
         play(operations, steps)
         time.sleep(2 * REACTION_TIME)  # the last step may still cost requests
@@ -67,7 +67,7 @@ def test_server_added_while_haproxy_cfg_was_invalid_keeps_serving_after_the_fix(
 @pytest.mark.parametrize("what", ["agents", "hosts", "HAProxy", "load balancers"])
 def test_rolling_restarts_behind_two_load_balancers_fail_no_request(site: Site, show, what: str) -> None:
     operations = Operations(site, {f"web-{number}": "web" for number in (1, 2, 3)}, balancers=2)
-    with site.load(web_traffic(), max_in_flight=60) as load:
+    with site.load(web_traffic(), max_in_flight=60, max_stall=UPLOAD_TIME + MAX_STALL) as load:
         for _ in range(ROUNDS):
             if what in ("agents", "hosts"):
                 for name in operations.hosts:

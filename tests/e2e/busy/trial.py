@@ -22,7 +22,7 @@ from tests.e2e.departures.grid import Cookie, haproxy_folder
 from tests.e2e.departures.trial import LEAVE_TIMEOUT
 from tests.support.agents import OURS
 from tests.support.certificates import client_context
-from tests.support.load import HTTP_PORT, HTTPS_PORT, Traffic
+from tests.support.load import HTTP_PORT, HTTPS_PORT, MAX_STALL, REQUEST_TIMEOUT, Traffic
 from tests.support.site import APPLICATION_PORT, BALANCER, TIMEOUT
 from tests.support.waiting import WaitTimeoutError, eventually
 
@@ -83,6 +83,9 @@ class Trial:
         self._browsers = Browsers(size.browsers, self._tls)
         self._healthy = set()
         self._misrouted = 0
+        # An earlier release sends requests to the server that is still loading, and never responds.
+        expects_stall = cell.event is Event.HANG or program != BALANCER
+        self._max_stall = REQUEST_TIMEOUT if expects_stall else MAX_STALL
         self._start_balancer()
 
     def run(self):
@@ -94,7 +97,9 @@ class Trial:
             self._start_host()
             if self.cell.change is Change.ROLLBACK:
                 self._add_route()
-            with self.site.load([traffic], max_in_flight=size.browsers) as self._load:
+            with self.site.load(
+                [traffic], max_in_flight=size.browsers, max_stall=self._max_stall
+            ) as self._load:
                 self._wait_for_all_browsers()
                 # A late first response would replace the cookie that its browser has got meanwhile.
                 eventually(self._browsers.have_first_responses, what="each browser's first response")

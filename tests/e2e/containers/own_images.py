@@ -7,7 +7,7 @@ from uuid import uuid4
 
 from tests.e2e.containers.build import APPLICATIONS, PREFIX, RUN
 from tests.e2e.containers.engine import BUNDLED_PYTHON, COMMAND_TIMEOUT, ComposeSite, Container, docker
-from tests.support.load import Http, Load, Traffic, browsers
+from tests.support.load import MAX_STALL, Http, Load, Traffic, browsers
 from tests.support.waiting import eventually
 
 COMPOSE_FILE = f"{APPLICATIONS}/compose.yaml"
@@ -82,7 +82,9 @@ def gets_and_posts(site: ComposeSite) -> Load:
 def one_slow_post(host: str, port: int) -> Load:
     """Return a load of one POST that takes 20 s."""
     once_an_hour = 1 / 3600
-    return Load([host], [Traffic("POST", once_an_hour, Http("POST", "/20", port=port))])
+    return Load(
+        [host], [Traffic("POST", once_an_hour, Http("POST", "/20", port=port))], max_stall=20 + MAX_STALL
+    )
 
 
 def wait_until_served_by(load: Load, containers: list[Container]) -> None:

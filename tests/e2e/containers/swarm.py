@@ -12,7 +12,7 @@ from tests.e2e.containers.engine import BASES, ROOT, EngineError, Images
 from tests.e2e.containers.readme_site import COMPOSE_PAGE, apply_diff, write_plain_shop
 from tests.e2e.containers.rig import DockerHost, Rig, docker_hosts
 from tests.e2e.https.manual import blocks
-from tests.support.load import Http, Load, Traffic
+from tests.support.load import MAX_STALL, Http, Load, Traffic
 from tests.support.waiting import eventually
 
 PAGE = "howto/swarm.md"
@@ -128,11 +128,13 @@ class SwarmSite:
         return state()
 
     @contextmanager
-    def load(self, port: int = 80, only: DockerHost | None = None) -> Iterator[Load]:
+    def load(
+        self, port: int = 80, only: DockerHost | None = None, max_stall: float = MAX_STALL
+    ) -> Iterator[Load]:
         """Send GETs and POSTs to both load balancers, from before the block until after it."""
         addresses = [host.address for host in ([only] if only else self.balancers)]
         traffic = [Traffic(method, RATE, Http(method, port=port)) for method in ("GET", "POST")]
-        with self.rig.on_switch(), Load(addresses, traffic) as load:
+        with self.rig.on_switch(), Load(addresses, traffic, max_stall=max_stall) as load:
             load.wait_for(2 * RATE)
             yield load
             load.wait_for(2 * RATE)

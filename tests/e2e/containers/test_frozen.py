@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.containers.engine import docker
 from tests.e2e.containers.site import is_served_by, names
-from tests.support.load import REQUEST_TIMEOUT, Http, Load, Traffic
+from tests.support.load import MAX_STALL, REQUEST_TIMEOUT, Http, Load, Traffic
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
@@ -30,9 +30,8 @@ def test_requests_wait_for_a_paused_container_and_none_fails(new_site, images, t
         eventually(lambda: is_served_by(site, names(site)), 90, "all five serve")
         victim = site.containers("web")[0]
         victim.wait_for_watching_check()
-        with Load(
-            [site.container("haproxy").address], [Traffic("GET", RATE, Http())], REQUEST_TIMEOUT
-        ) as load:
+        balancers, traffic = [site.container("haproxy").address], [Traffic("GET", RATE, Http())]
+        with Load(balancers, traffic, REQUEST_TIMEOUT, max_stall=PAUSE + MAX_STALL) as load:
             load.wait_for(RATE)
             docker("pause", victim.id)
             time.sleep(PAUSE)

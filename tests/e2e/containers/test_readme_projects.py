@@ -78,7 +78,8 @@ def rebuild(site: ComposeSite, folder: Path) -> None:
 def test_restart_and_rebuild_fail_no_request(images, compose_v2, network, tmp_path, show, replicas, changes):
     traffic = [Traffic(method, RATE, Http(method)) for method in ("GET", "POST")]
     with readme_project("shop", tmp_path / "shop", images, compose_v2, network, replicas) as site:
-        with Load([site.container("haproxy").address], traffic, REQUEST_TIMEOUT) as load:
+        # While all containers restart, requests wait for up to the README's wait_for_server.
+        with Load([site.container("haproxy").address], traffic, REQUEST_TIMEOUT, max_stall=30) as load:
             for change in changes:
                 load.wait_for(2 * RATE)
                 change(site, tmp_path / "shop")

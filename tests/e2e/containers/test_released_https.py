@@ -28,7 +28,7 @@ from tests.e2e.containers.test_package_operations import Site, released_site, re
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
-from tests.support.load import Exchange, Http, Load, LostError, Traffic
+from tests.support.load import MAX_STALL, REQUEST_TIMEOUT, Exchange, Http, Load, LostError, Traffic
 from tests.support.releases import LAST_VERSION
 from tests.support.waiting import eventually
 
@@ -109,11 +109,12 @@ class Clients:
         return set(re.findall(r"set-cookie: ([^=]+)=", headers))
 
     @contextmanager
-    def during(self, step: str) -> Iterator[Counter[str]]:
+    def during(self, step: str, max_stall: float = MAX_STALL) -> Iterator[Counter[str]]:
         """Send requests from before the block until after it. Then count the failures by their problem."""
         failures: Counter[str] = Counter()
         traffic = [*self._https(), Traffic("redirect", RATE, Http(port=80))]
-        with self._network(), Load([self._address], traffic, max_in_flight=MAX_IN_FLIGHT) as load:
+        load = Load([self._address], traffic, max_in_flight=MAX_IN_FLIGHT, max_stall=max_stall)
+        with self._network(), load:
             load.wait_for(4 * RATE)
             yield failures
             self.wait_until_served(SHOP)
@@ -122,7 +123,7 @@ class Clients:
             expected = "308" if kind == "redirect" else ""
             exchanges = [each for each in load.exchanges if each.kind == kind]
             problems = Counter(each.problem or "200" for each in exchanges if each.problem != expected)
-            slowest = max(each.ended - each.sent for each in exchanges)
+            slowest = max(each.seconds for each in exchanges)
             counts = f"{problems.total()} of {len(exchanges)} failed {dict(problems)}"
             self._show(f"{step}: {kind}: {counts}, slowest {slowest:.1f} s")
             failures.update(problems)
@@ -130,7 +131,8 @@ class Clients:
 
     def wait_for_a_server(self, start_server: Callable[[], object]) -> None:
         """Check that requests wait until `start_server` is called, and then succeed."""
-        with self._network(), Load([self._address], self._https(), max_in_flight=MAX_IN_FLIGHT) as load:
+        load = Load([self._address], self._https(), max_in_flight=MAX_IN_FLIGHT, max_stall=REQUEST_TIMEOUT)
+        with self._network(), load:
             eventually(lambda: load.skipped or load.exchanges, what="all clients wait")
             assert not load.exchanges, load
             start_server()
@@ -161,7 +163,7 @@ def test_upgrade_by_image_fails_requests_only_while_the_balancer_is_replaced(
 
         assert set(site.type(VERSIONS).split()) == {LAST_VERSION}
         host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
-        with clients.during("load balancer") as failures:
+        with clients.during("load balancer", max_stall=REQUEST_TIMEOUT) as failures:
             site.type("docker compose up -d haproxy")
         assert failures.keys() <= CONNECTION_PROBLEMS
         with clients.during("web containers") as failures:
@@ -203,7 +205,7 @@ def test_released_readme_site_upgrades_unchanged_and_then_changes_its_cookie(
         assert set(typed(VERSIONS).split()) == {LAST_VERSION}
 
         host.load(build_agent(images), f"{images.prefix}-haproxy", prefix=images.prefix)
-        with clients.during("load balancer") as failures:
+        with clients.during("load balancer", max_stall=REQUEST_TIMEOUT) as failures:
             typed("docker compose up -d haproxy")
         assert failures.keys() <= CONNECTION_PROBLEMS
         with clients.during("web containers") as failures:

@@ -24,7 +24,7 @@ from tests.e2e.containers.swarm import (
     wait_until,
 )
 from tests.e2e.https.manual import blocks
-from tests.support.load import Load
+from tests.support.load import MAX_STALL, REQUEST_TIMEOUT, Load
 
 pytestmark = [pytest.mark.docker, NEEDS_RIG, pytest.mark.soak, pytest.mark.timeout(1800)]
 log = logging.getLogger(__name__)
@@ -50,13 +50,15 @@ def site(images: Images, compose_v2: str, tmp_path_factory: pytest.TempPathFacto
 
 
 @contextmanager
-def compared(site: SwarmSite, name: str, only: DockerHost | None = None) -> Iterator[tuple[Load, Load]]:
-    """Wait until both stacks serve, and send the same requests to both."""
+def compared(
+    site: SwarmSite, name: str, only: DockerHost | None = None, max_stall: float = MAX_STALL
+) -> Iterator[tuple[Load, Load]]:
+    """Wait until both stacks serve, and send the same requests to both. The DNS site may stall."""
     site.wait_for_rotation()
     site.wait_for_tasks("dns_web", 3)
     wait_until(lambda: site.is_served_by(set(site.containers("dns_web")), DNS_PORT), "the DNS site serves")
     began = time.monotonic()
-    with site.load(only=only) as ours, site.load(DNS_PORT, only) as dns:
+    with site.load(only=only, max_stall=max_stall) as ours, site.load(DNS_PORT, only, REQUEST_TIMEOUT) as dns:
         yield ours, dns
     log.info("%s (%.0f s): gossip %s; DNS %s", name, time.monotonic() - began, ours, dns)
 
@@ -94,7 +96,7 @@ def test_scaling_loses_nothing(site: SwarmSite) -> None:
 def test_power_loss_of_a_web_host_fails_no_more_requests_than_with_dns(site: SwarmSite) -> None:
     spread(site)
     host = site.rig.hosts[2]
-    with compared(site, "power loss") as (ours, dns):
+    with compared(site, "power loss", max_stall=REQUEST_TIMEOUT) as (ours, dns):
         host.power_off()
         site.wait_for_rotation()
     host.power_on()

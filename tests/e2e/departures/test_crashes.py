@@ -10,6 +10,7 @@ import pytest
 
 from tests.e2e.departures.grid import Cell, Cookie, Departure
 from tests.e2e.departures.trial import Trial
+from tests.support.load import REQUEST_TIMEOUT
 from tests.support.site import TIMEOUT
 from tests.support.urls import urlopen
 
@@ -49,12 +50,12 @@ def worker_of(balancer):
     return re.search(r"^Pid: (\d+)", balancer.ask_haproxy("show info"), re.MULTILINE)[1]
 
 
-def crash_and_return(site, times, show):
+def crash_and_return(site, times, show, **load_options):
     """Run the crashes, and return the pids of the workers that have deleted the server."""
     stats = f"{site.block}.1:8404"
     trial = Trial(site, Cell(Cookie.STICKY, Departure.CRASH), {"stats-bind": stats})
     (balancer,), workers = site.balancers, set()
-    with trial.load() as load, scraping(f"http://{stats}/metrics") as scrapes:
+    with trial.load(**load_options) as load, scraping(f"http://{stats}/metrics") as scrapes:
         for _ in range(times):
             trial.wait_until_host_serves(load)
             trial.depart()
@@ -78,6 +79,6 @@ def test_worker_never_uses_a_deleted_server(site, show, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setenv("GOSSIP_LB_RELOAD_TIMEOUT", "60s")
     monkeypatch.setenv("GOSSIP_LB_RUNTIME_TIMEOUT", "30s")
-    for worker in crash_and_return(site, 20, show):
+    for worker in crash_and_return(site, 20, show, max_stall=REQUEST_TIMEOUT):  # valgrind slows HAProxy
         report = (tmp_path / f"valgrind.{worker}").read_text()
         assert not re.search("Invalid (read|write|free)", report), report

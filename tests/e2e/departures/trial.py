@@ -14,7 +14,7 @@ from urllib.request import Request
 
 from tests.e2e.departures.grid import Cell, Cookie, Departure, haproxy_folder
 from tests.support.agents import OURS
-from tests.support.load import HTTP_PORT, REQUEST_TIMEOUT, Exchange, Http, Load, Traffic
+from tests.support.load import HTTP_PORT, MAX_STALL, REQUEST_TIMEOUT, Exchange, Http, Load, Traffic
 from tests.support.site import APPLICATION_PORT, TIMEOUT, Balancer, Flags, Host, Site
 from tests.support.urls import urlopen
 from tests.support.waiting import Retry, accepts_connections, eventually
@@ -76,7 +76,7 @@ class Trial:
             self.host.start_daemon()
         self.site.wait_until_idle()
 
-    def load(self) -> Load:
+    def load(self, max_stall: float = MAX_STALL) -> Load:
         """Return GETs and slow POSTs. Most of them have the cookie of `host`, and the others have none."""
         cookies = {}
         if self.cell.cookie is not Cookie.NONE:
@@ -87,7 +87,7 @@ class Trial:
             Traffic("GET", 5, Http("GET", cookies={})),
             Traffic("POST", 5, Http("POST", SLOW_POST, cookies={})),
         ]
-        return self.site.load(traffic, timeout=REQUEST_TIMEOUT)
+        return self.site.load(traffic, timeout=REQUEST_TIMEOUT, max_stall=max_stall)
 
     def _cookies_of_host(self) -> dict[str, str]:
         """Request pages until `host` serves a page, and return that page's cookie."""

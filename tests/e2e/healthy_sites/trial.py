@@ -152,15 +152,16 @@ class Trial:
                 loads.enter_context(self._load(traffic))
             load.wait_for(10)
             if slow_traffic := row.slow_traffic():
-                loads.enter_context(self._load(slow_traffic))
+                loads.enter_context(self._load(slow_traffic, max_stall=REQUEST_TIMEOUT))
                 self._watch_status()
             yield
             if later_traffic := row.later_traffic():
                 loads.enter_context(self._load(later_traffic)).wait_for(10)
             load.wait_for(10)
 
-    def _load(self, traffic, timeout=REQUEST_TIMEOUT):
-        self._loads.append(self._site.load(traffic, timeout=timeout))
+    def _load(self, traffic, timeout=REQUEST_TIMEOUT, max_stall=None):
+        max_stall = max_stall or self._row.max_stall
+        self._loads.append(self._site.load(traffic, timeout=timeout, max_stall=max_stall))
         return self._loads[-1]
 
     # --- The events
@@ -193,7 +194,8 @@ class Trial:
 
     def vanished_host(self):
         change_cut("-A", self._hosts[0])
-        with self._load([Traffic("POST", 20, Http("POST"))]) as load:
+        # A request for the vanished host goes elsewhere only after the row's timeout_connect.
+        with self._load([Traffic("POST", 20, Http("POST"))], max_stall=REQUEST_TIMEOUT) as load:
             load.wait_for(60)
         change_cut("-D", self._hosts[0])
 

@@ -134,7 +134,8 @@ class Drill:
         )
 
     def visit(self, host: str = HOST, path: str = "/", rate: float = 5, timeout: float = 5) -> Load:
-        """Send requests to lb-1 until the drill ends."""
-        load = Load([self.lb.address], [Traffic("GET", rate, Http(host=host, path=path, port=80))], timeout)
+        """Send requests to lb-1 until the drill ends. An incident may delay them until their `timeout`."""
+        traffic = [Traffic("GET", rate, Http(host=host, path=path, port=80))]
+        load = Load([self.lb.address], traffic, timeout, max_stall=timeout)
         with network_namespace(Path("/run/netns", self._net.place()[0])):
             return self.stack.enter_context(load)

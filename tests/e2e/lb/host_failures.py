@@ -77,7 +77,8 @@ def perform(case: Case, site: Site) -> dict[str, object]:
         return int(re.search(r"master +(\d+)", balancer.ask_haproxy("show proc", socket_name="m"))[1])
 
     traffic = [Traffic("new", RATE / 2, Http()), Traffic("pooled", RATE / 2, Http(keep_alive=True))]
-    with site.load(traffic, timeout=REQUEST_TIMEOUT) as load:
+    # A request that has reached a failing host waits until the host resumes, or the client gives up.
+    with site.load(traffic, timeout=REQUEST_TIMEOUT, max_stall=REQUEST_TIMEOUT) as load:
         load.wait_for(3 * RATE)
         reloads_before, struck = reloads(), time.time()
         inject_failure(case.fault, victims, doomed)

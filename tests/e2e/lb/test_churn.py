@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 import pytest
 
 from tests.e2e.lb.outages import in_private_network, packet_loss, start_host
-from tests.support.load import HTTP_PORT, Http, Traffic
+from tests.support.load import HTTP_PORT, REQUEST_TIMEOUT, Http, Traffic
 from tests.support.site import TIMEOUT, Site
 from tests.support.waiting import eventually
 
@@ -66,7 +66,8 @@ def replace_hosts(folder):
         running = [start_host(site) for _ in range(HOSTS)]
         site.wait_until_idle()
         stopped_at, vacant, longest_stay = {}, [], 0.0
-        with site.load([Traffic("GET", 30, Http(path="/name"))]) as load:
+        # HAProxy retries a request at a vanished host only after TCP keepalive has ended its connection.
+        with site.load([Traffic("GET", 30, Http(path="/name"))], max_stall=REQUEST_TIMEOUT) as load:
             for number in range(REPLACEMENTS):
                 due = time.monotonic() + INTERVAL
                 old, outage = running.pop(0), ExitStack()

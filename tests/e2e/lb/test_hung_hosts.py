@@ -44,7 +44,8 @@ def test_clients_with_a_cookie_leave_a_frozen_host(site, show) -> None:
         cookie = response.headers["Set-Cookie"].partition(";")[0].removeprefix("SRV=")
     other = site.add_host(application=STATIC)
     site.wait_until_idle()
-    with site.load([Traffic("GET", 10, Http(cookies={"SRV": cookie}))], timeout=60) as load:
+    traffic = [Traffic("GET", 10, Http(cookies={"SRV": cookie}))]
+    with site.load(traffic, timeout=60, max_stall=60) as load:  # requests wait at the frozen host
         assert {each.body for each in load.wait_for(10)} == {frozen.name.encode()}
         for process in (frozen.daemon, frozen.server):
             process.send_signal(signal.SIGSTOP)

@@ -106,7 +106,7 @@ def test_a_restart_of_the_only_host_fails_no_request(site):
     site.add_balancer(WAITING)
     host = site.add_host(application=STATIC)
     site.wait_until_idle()
-    with site.load([Traffic("GET", 20, Http())]) as load:
+    with site.load([Traffic("GET", 20, Http())], max_stall=30) as load:  # requests wait for the restart
         eventually(lambda: load.exchanges)
         host.stop_daemon()
         host.signal_application(signal.SIGKILL)

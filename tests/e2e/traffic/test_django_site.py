@@ -7,7 +7,16 @@ import pytest
 
 from tests.compat.versions import program_of
 from tests.support.certificates import client_context, issue
-from tests.support.load import HOST_NAME, HTTPS_PORT, Http, Load, Traffic, browsers
+from tests.support.load import (
+    HOST_NAME,
+    HTTPS_PORT,
+    MAX_STALL,
+    REQUEST_TIMEOUT,
+    Http,
+    Load,
+    Traffic,
+    browsers,
+)
 from tests.support.site import BALANCER, Balancer, Site
 from tests.support.waiting import Retry, eventually
 
@@ -33,8 +42,8 @@ def start(site: Site, hosts: int, program=BALANCER, **env: str) -> Balancer:
     return balancer
 
 
-def https_load(site: Site, rate: float) -> Load:
-    return site.load(browsers(rate, tls=client_context()))
+def https_load(site: Site, rate: float, max_stall: float) -> Load:
+    return site.load(browsers(rate, tls=client_context()), max_stall=max_stall)
 
 
 def test_good_release_is_deployed_and_failing_requests_are_reported(site: Site) -> None:
@@ -58,7 +67,7 @@ def test_good_release_is_deployed_and_failing_requests_are_reported(site: Site) 
 @pytest.mark.parametrize("release", ["crashes", "answers-500", "hangs", "drops-posts"])
 def test_bad_release_is_stopped_at_the_first_host(site: Site, show, release: str, rate: int) -> None:
     start(site, hosts=3)
-    with https_load(site, rate) as load:
+    with https_load(site, rate, max_stall=REQUEST_TIMEOUT if release == "hangs" else MAX_STALL) as load:
         deploys = [host.deploy(release, f"--release={release}", *DEPLOY) for host in site.hosts]
         codes = [deploy.wait(500) for deploy in deploys]
     [reached] = [host for host in site.hosts if host.release == release]
@@ -71,7 +80,8 @@ def test_bad_release_is_stopped_at_the_first_host(site: Site, show, release: str
 def test_no_request_gets_503_while_every_worker_is_busy(site: Site, show) -> None:
     balancer = start(site, hosts=2, GUNICORN_CMD_ARGS="--workers 2")
     slow = Http(path="/20", port=HTTPS_PORT, tls=client_context())
-    with site.load([Traffic("GET", 2, Http(port=HTTPS_PORT, tls=client_context()))]) as load:
+    traffic = [Traffic("GET", 2, Http(port=HTTPS_PORT, tls=client_context()))]
+    with site.load(traffic, max_stall=20 + MAX_STALL) as load:
         load.wait_for(4)
         for _ in range(4):
             load.send_once("slow", slow)
@@ -89,7 +99,7 @@ def test_paused_host_leaves_rotation(site: Site, show, version: str) -> None:
     program = BALANCER if version == "current" else program_of(version, site.folder / version, "lb")
     balancer = start(site, hosts=3, program=program)
     paused = site.hosts[0]
-    with https_load(site, 100) as load:
+    with https_load(site, 100, max_stall=REQUEST_TIMEOUT) as load:  # the paused host never responds
         load.wait_for(200)
         paused.signal_application(signal.SIGSTOP)
         paused.daemon.send_signal(signal.SIGSTOP)

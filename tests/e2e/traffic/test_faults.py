@@ -19,7 +19,7 @@ from tests.e2e.traffic.shop import (
     Shop,
     open_shop,
 )
-from tests.support.load import REQUEST_TIMEOUT, Http, Traffic
+from tests.support.load import MAX_STALL, REQUEST_TIMEOUT, Http, Traffic
 from tests.support.site import TIMEOUT, Balancer, Host
 from tests.support.waiting import eventually
 
@@ -53,7 +53,7 @@ def wait_for_ejection(balancer: Balancer, host: Host) -> None:
 )
 def test_failing_host_is_ejected_and_returns_after_its_repair(shop: Shop, fault: str) -> None:
     host = shop.site.hosts[0]
-    with shop.load(RATE) as load:
+    with shop.load(RATE, max_stall=REQUEST_TIMEOUT if fault == "hangs" else MAX_STALL) as load:
         load.wait_for(RATE)
         host.inject(fault)
         for balancer in shop.site.balancers:
@@ -147,7 +147,7 @@ def test_host_that_is_only_different_is_not_ejected(shop: Shop, oddity: str) -> 
 @soak
 def test_long_polls_eject_no_host(shop: Shop) -> None:
     traffic = [Traffic("poll", 10, Http(path="/12")), Traffic("GET", 2, Http())]
-    with shop.site.load(traffic, timeout=REQUEST_TIMEOUT) as load:
+    with shop.site.load(traffic, timeout=REQUEST_TIMEOUT, max_stall=12 + MAX_STALL) as load:
         load.wait_for(200)
     assert load.problems == {}
     assert not any(ever_ejected(shop, balancer) for balancer in shop.site.balancers)

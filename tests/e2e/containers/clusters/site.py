@@ -16,7 +16,7 @@ from tests.e2e.containers.rig import Rig
 from tests.e2e.containers.swarm import APPLICATION, RATE, wait_until
 from tests.e2e.https.manual import blocks
 from tests.support.certificates import ROOT_CA
-from tests.support.load import Http, Load, Traffic
+from tests.support.load import MAX_STALL, Http, Load, Traffic
 from tests.support.readme import README
 
 REPLICAS, BALANCERS = 3, 2
@@ -157,11 +157,14 @@ class Site(ABC):
         self.type(commands)
 
     @contextmanager
-    def load(self, what: str, *more: Traffic, **options: object) -> Iterator[Load]:
+    def load(
+        self, what: str, *more: Traffic, max_stall: float = MAX_STALL, **options: object
+    ) -> Iterator[Load]:
         """Send GETs and POSTs from before the block until after it, and print the result."""
         options.setdefault("port", 80)
         traffic = [Traffic(method, RATE, Http(method, **options)) for method in ("GET", "POST")]
-        with self.rig.on_switch(), Load(self.addresses, [*traffic, *more], timeout=40) as load:
+        load = Load(self.addresses, [*traffic, *more], timeout=40, max_stall=max_stall)
+        with self.rig.on_switch(), load:
             load.wait_for(2 * RATE)
             yield load
             load.wait_for(2 * RATE)

@@ -17,7 +17,7 @@ from tests.e2e.containers.engine import EngineError
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import RATE, wait_until
 from tests.e2e.https.manual import SHOP
-from tests.support.load import Http, Traffic
+from tests.support.load import MAX_STALL, Http, Traffic
 
 pytestmark = [
     pytest.mark.docker,
@@ -105,7 +105,8 @@ def test_release_that_passes_only_its_health_check_is_drained_at_its_first_repli
 
 def test_rollout_of_the_load_balancers_finishes_requests_of_20_seconds(site: Site) -> None:
     old = site.balancers()
-    with site.load("load balancers", Traffic("slow", 1, Http(path="/slow", port=80))) as load:
+    slow = Traffic("slow", 1, Http(path="/slow", port=80))
+    with site.load("load balancers", slow, max_stall=20 + MAX_STALL) as load:
         site.replace_balancers()
         wait_until(lambda: not old & site.balancers(), "the old load balancers have stopped")
     assert load.slowest >= 20

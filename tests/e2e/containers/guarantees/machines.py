@@ -11,7 +11,7 @@ from tests.e2e.containers.rig import DockerHost, cut_off
 from tests.e2e.containers.swarm import wait_until
 from tests.e2e.containers.visitors import Visitor
 from tests.e2e.https.manual import SHOP, TWO_BALANCERS, blocks
-from tests.support.load import Load, Traffic
+from tests.support.load import MAX_STALL, Load, Traffic
 
 Machine = DockerHost | Host
 CLIENT_TIMEOUT = 60
@@ -64,10 +64,12 @@ class Redundant(Recipe):
         return self.rig.on_switch()
 
     @contextmanager
-    def load(self, traffic: Sequence[Traffic], avoided: Machine | None = None) -> Iterator[Load]:
+    def load(
+        self, traffic: Sequence[Traffic], avoided: Machine | None = None, max_stall: float = MAX_STALL
+    ) -> Iterator[Load]:
         """Send requests to the load balancers. After a refused connection, a client tries the other one."""
         addresses = [machine.address for machine in self.balancer_machines() if machine is not avoided]
-        with self.client_network(), Load(addresses, traffic, CLIENT_TIMEOUT) as load:
+        with self.client_network(), Load(addresses, traffic, CLIENT_TIMEOUT, max_stall=max_stall) as load:
             yield load
 
     def load_in_maintenance(

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.containers.guarantees.machines import (
+    CLIENT_TIMEOUT,
     REDUNDANT_RECIPES,
     Machine,
     Redundant,
@@ -49,7 +50,7 @@ def test_replicas_start_on_different_machines(recipe):
 
 
 def test_machine_that_vanishes_and_returns_fails_only_its_open_requests(recipe, machine, show):
-    with recipe.load(REQUESTS, avoided=machine) as load:
+    with recipe.load(REQUESTS, avoided=machine, max_stall=CLIENT_TIMEOUT) as load:
         load.wait_for(SAMPLE)
         before_cut = time.time()
         with recipe.cut_off(machine):
