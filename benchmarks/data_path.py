@@ -17,7 +17,7 @@ from statistics import median, quantiles
 from tempfile import NamedTemporaryFile, TemporaryDirectory
 
 from benchmarks.comparison.proc import cpu_seconds
-from lb.haproxy.config.wait_for_server import with_installed_script
+from lb.haproxy.backend.waiting.script import with_installed_script
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import Backend, Plan, Server

@@ -13,6 +13,7 @@ from gossip.errors import ConfigError
 from gossip.settings.locations import why_directory_is_unreadable
 from lb.certificates.service import CertificateService
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.backend.waiting.plan import NEEDS_RESPONSE
 from lb.haproxy.config.ipv6 import has_unusable_ipv6
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import WAIT_NAME, sections
@@ -23,7 +24,6 @@ from lb.haproxy.files.origin import FileOnDisk, read_from_disk
 from lb.haproxy.process.failed_requests import HOST_CAPTURE
 from lb.haproxy.render.https import UNLESS_PROTO_IS_SENT, is_https_line
 from lb.haproxy.render.routes import KEY_PREFIX, VARIABLE_PREFIX
-from lb.haproxy.render.waiting import NEEDS_RESPONSE
 from lb.haproxy.sync.restore import RestoredServers, restore_servers
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.takeover.take_over import take_over

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from gossip.errors import ConfigError
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.backend.traits import read_traits
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.render.renderer import ConfigRenderer
-from lb.haproxy.render.traits import read_traits
 from lb.haproxy.sync.applier import ConfigApplier, DesiredConfig, RenderError
 from lb.haproxy.sync.target import SyncTarget
 from lb.policy.error_rate import ErrorRates

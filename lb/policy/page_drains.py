@@ -1,4 +1,4 @@
-"""Decides how long a page cookie (`lb.haproxy.render.page_cookie`) reaches a drained server. No I/O.
+"""Decides how long a page cookie (`lb.haproxy.backend.cookies.page`) reaches a drained server. No I/O.
 
 The last pages of a server that is being replaced still need their files, which the next release may lack. So
 a planned drain begins with a *grace period*: the server gets no balanced pages, but serves the requests whose

@@ -33,8 +33,7 @@ from lb.haproxy.process.inspection import (
     working_directory,
 )
 from lb.haproxy.process.validate import FILE_PLACEHOLDER, Validator
-from lb.haproxy.render.backend_rules import HTTPS_HEADER, check_request
-from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.backend_settings import HTTPS_HEADER, BackendSettings
 from lb.haproxy.render.binds import listener_of, wildcard_port
 from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.render_config import RenderConfig
@@ -127,7 +126,7 @@ def _count_passing(addresses: Sequence[str], request: CheckRequest) -> int:
 
 def _headers(settings: BackendSettings) -> str:
     return (
-        " and ".join(f"'{name}: {value}'" for name, value in check_request(settings).headers) or "no headers"
+        " and ".join(f"'{name}: {value}'" for name, value in settings.check_request.headers) or "no headers"
     )
 
 

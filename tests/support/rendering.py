@@ -11,10 +11,10 @@ from random import Random
 import msgspec
 
 from gossip.errors import ConfigError
+from lb.daemon.traffic import read_rules
 from lb.haproxy.balancer import read_traits
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.failover.backend_rules import read_rules
 from lb.haproxy.render.lint import advise, waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig

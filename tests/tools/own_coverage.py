@@ -28,7 +28,10 @@ AREAS = {
     ],
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
-    "tests/unit/lb/render": ["lb/haproxy/render/*"],
+    "tests/unit/lb/render tests/unit/lb/view/test_backend_rules.py": [
+        "lb/haproxy/render/*",
+        "lb/haproxy/backend/*",
+    ],
     "tests/unit/drain tests/unit/deploy tests/unit/lb/queries tests/unit/lb/status": [
         "gossip/drain/*",
         "gossip/deploy/*",
@@ -42,8 +45,8 @@ AREAS = {
     ],
 }
 """The source files that each test directory must cover."""
-OMITTED = "lb/queries/responder.py"
-"""The Trio tasks around the drain decisions. Integration tests run them."""
+OMITTED = "lb/queries/responder.py,lb/haproxy/backend/old_worker_routing.py"
+"""The Trio tasks around the drain decisions, and the map of old workers. Integration tests run them."""
 
 EXCLUDED_LINES = (
     "if TYPE_CHECKING:",  # imports for annotations never run

@@ -295,7 +295,7 @@ class HAProxy:
     async def reroute_old_workers(self) -> bool:
         """Route old workers away from servers that the current worker does not use.
 
-        Return False if a command failed. See `lb.haproxy.api.old_worker_routing` for how the routing works.
+        Return False if a command failed. See `lb.haproxy.backend.old_worker_routing` for the routing.
         """
         try:
             # Rerouting matters most right after a reload, when the master is briefly unreachable.

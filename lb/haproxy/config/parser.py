@@ -118,6 +118,11 @@ class Line(Struct, frozen=True, gc=False):
     file: str = ""
 
     @property
+    def directive(self) -> str:
+        """The line without its comment, and with single spaces."""
+        return " ".join(self.words)
+
+    @property
     def location(self) -> str:
         """The line's location, formatted for messages."""
         return f"line {self.number} of {self.file}" if self.file else f"line {self.number}"

@@ -70,6 +70,11 @@ class Proxy(Struct, frozen=True):
         return line is not None and line.words[0] != "no"
 
     @property
+    def pins_requests(self) -> bool:
+        """Whether requests stay with their server even if that server is DOWN."""
+        return self.has_option("persist") or self.find("force-persist") is not None
+
+    @property
     def connect_timeout(self) -> float | None:
         """The seconds for which one attempt to connect may last, or None if the proxy does not say."""
         line = self.find("timeout", "connect")

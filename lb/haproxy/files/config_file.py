@@ -16,7 +16,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, loads_script, with_installed_script
+from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT, loads_script, with_installed_script
 from lb.haproxy.files import backups, preflight
 from lb.haproxy.files.passwords import Passwords
 from lb.haproxy.files.permissions import copy_permissions

@@ -9,10 +9,12 @@ from msgspec import Struct
 from gossip.drain.turns import parse_max_unavailable
 from gossip.errors import ConfigError
 from gossip.settings.setting import Words
+from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.render import values
 from lb.haproxy.render.basic_auth import auth_rules
 from lb.haproxy.render.table_key import Key, changed_keys_of, check_values
 
+HTTPS_HEADER = ("X-Forwarded-Proto", "https")
 _timeout = partial(Key, check=values.check_duration, printed_by="backend.timeouts")
 _http_rule = partial(Key, needs_http=True, printed_by="backend.rules")
 _HOST_HEADER = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}(:[0-9]{1,5})?")
@@ -108,6 +110,15 @@ class BackendSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     def is_tcp(self) -> bool:
         """Whether the backend is a TCP service."""
         return self.tcp_listen is not None
+
+    @property
+    def check_request(self) -> CheckRequest:
+        """The request of the HTTP health check, if these settings come from `RenderConfig.settings_of`."""
+        method, _, path = (self.health_check or "").partition(" ")
+        headers = [("Host", self.health_check_host)] if self.health_check_host else []
+        if self.health_check_https:
+            headers.append(HTTPS_HEADER)
+        return CheckRequest(method, path, tuple(headers))
 
     @property
     def has_own_check_request(self) -> bool:

@@ -10,8 +10,7 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from lb.haproxy.config.proxy import CheckRequest
-from lb.haproxy.render.backend_rules import HTTPS_HEADER, check_request
-from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.backend_settings import HTTPS_HEADER, BackendSettings
 
 
 def keep_working_headers(
@@ -37,7 +36,7 @@ def keep_working_headers(
             chosen = kept
     is_changed = bool(wanted.health_check_https) != (HTTPS_HEADER in previous.headers)
     # A redirect passes even on a broken server, so one server that passes the new check is enough.
-    if written.health_check_https is None and is_changed and not count_passing(check_request(chosen)):
+    if written.health_check_https is None and is_changed and not count_passing(chosen.check_request):
         return replace(chosen, health_check_https=not wanted.health_check_https)
     return chosen
 
@@ -48,7 +47,7 @@ def _needs_previous_host(
     routed_hosts: Collection[str],
     count_passing: Callable[[CheckRequest], int],
 ) -> bool:
-    passing_before, passing_now = count_passing(check_request(kept)), count_passing(check_request(wanted))
+    passing_before, passing_now = count_passing(kept.check_request), count_passing(wanted.check_request)
     if passing_before or passing_now:
         return passing_before > passing_now
     # The servers cannot be asked, or are all down. Keep the host for as long as clients can use it.

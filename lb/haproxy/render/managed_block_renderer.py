@@ -2,16 +2,23 @@
 
 The operator's lines are preserved byte for byte. The same file, settings and plan always give the same
 output. `lb.haproxy.config.managed_block` defines the format of a managed block, and
-`lb.haproxy.render.resilience_defaults` defines what a block contains besides servers.
+`lb.haproxy.backend` decides what a block contains besides servers.
 """
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
-from lb.haproxy.config import wait_for_server
+from lb.haproxy.backend.assemble import Features, assemble
+from lb.haproxy.backend.choices import overriding_lines, read_choices
+from lb.haproxy.backend.cookies import sticky
+from lb.haproxy.backend.modes import Mode
+from lb.haproxy.backend.tuning import decide
+from lb.haproxy.backend.waiting import script
+from lb.haproxy.backend.waiting.plan import DEFAULTS_LINES, Waiting, listener_section, plan_waiting
 from lb.haproxy.config.bind import Variables
 from lb.haproxy.config.includes import FileSet
 from lb.haproxy.config.managed_block import (
@@ -38,10 +45,22 @@ from lb.haproxy.config.parser import (
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import InsertionPoint, UserConfig, is_socket
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.haproxy.render.verify_output import inspect
-from lb.haproxy.render.waiting import DEFAULTS_LINES, Waiting, listener_section, plan_waiting
 from lb.policy.plan import Backend, Plan, Server
+
+_NO_RETRIES = "in TCP mode, requests in flight on a crashed server are not retried"
+_ONLY_SERVERS = "only servers are added: this file has no defaults, and haproxy's other files are unknown"
+
+
+class Protection(Struct, frozen=True):
+    """What to add to one backend: its rules, its other lines, and the options for each server line."""
+
+    rules: tuple[str, ...]
+    lines: tuple[str, ...]
+    is_checked: bool
+    has_cookie: bool  # whether each server line needs a cookie value for session persistence
+    kept: tuple[str, ...]  # the operator's lines that override a default, formatted for display
+    lacks: tuple[str, ...]  # descriptions of the protection that this backend cannot have
 
 
 class ManagedBlockRenderer:
@@ -98,8 +117,8 @@ class ManagedBlockRenderer:
         )
         point, lines = _global_part(file, "" if is_fragment else config.admin_socket, files.variables)
         keywords = {line.words[0] for line in file.global_lines()}
-        script = wait_for_server.global_lines(config.directory, keywords) if config.has_waits else ()
-        self._global = point, (*lines, *script)
+        script_lines = script.global_lines(config.directory, keywords) if config.has_waits else ()
+        self._global = point, (*lines, *script_lines)
 
     def render(self, plan: Plan) -> bytes:
         """Return the operator's file with the servers of `plan` in its managed blocks.
@@ -167,16 +186,22 @@ class ManagedBlockRenderer:
 
 def _protect(proxy: Proxy, config: RenderConfig, file: UserConfig, waiting: Waiting) -> Protection:
     """Return the lines to add to a backend, except any that could override a setting in another file."""
-    protection = protect(
-        proxy, retry_non_idempotent=config.retry_non_idempotent, marks_down=waiting.uses_listener
+    name, choices = proxy.section.name, read_choices(proxy)
+    settings = config.tuning_settings(name, uses_listener=waiting.uses_listener)
+    tuning = decide(choices, settings, Mode.USER_MANAGED)
+    lines = assemble(name, proxy, tuning, Features(wait_lines=waiting.lines), Mode.USER_MANAGED)
+    protection = Protection(
+        rules=tuple(lines.rules),
+        lines=tuple(lines.options),
+        is_checked=choices.is_checked,
+        has_cookie=proxy.is_http and bool(proxy.find("cookie")) and not sticky.has_keyword(proxy, "dynamic"),
+        kept=tuple(f"{line.directive} ({line.location})" for line in overriding_lines(proxy, choices)),
+        lacks=() if proxy.is_http else (_NO_RETRIES,),
     )
-    protection = replace(protection, rules=(*protection.rules, *waiting.lines))
     if not file.is_known and not proxy.has_defaults:
-        limitation = (
-            "only servers are added: this file has no defaults, and haproxy's other files are unknown"
+        return replace(
+            protection, rules=waiting.lines, lines=(lines.old_worker_rule,), lacks=(_ONLY_SERVERS,)
         )
-        steering = tuple(line for line in protection.lines if line.startswith("use-server"))
-        return replace(protection, rules=waiting.lines, lines=steering, lacks=(limitation,))
     default_servers = [line for line in proxy.effective_lines if line.words[0] == "default-server"]
     if not any(line.file for line in default_servers):
         return protection
@@ -199,7 +224,9 @@ def _global_part(
 ) -> tuple[InsertionPoint, tuple[str, ...]]:
     """Return where to add lines to ``global``, and which. `admin_socket` is "" if no socket is needed."""
     point = file.global_insertion_point()
-    lines = missing_global_lines(file)
+    # Without this limit, a server added at run time would wait a whole `inter` for its first check.
+    has_limit = any(line.words[0] == "max-spread-checks" for line in file.global_lines())
+    lines: tuple[str, ...] = () if has_limit else ("max-spread-checks 10ms",)
     if admin_socket and not _has_socket(file, admin_socket, variables):
         lines = (f"stats socket {admin_socket} mode 660 level admin expose-fd listeners", *lines)
     return (file.top(), ("global", *lines)) if point is None else (point, lines)

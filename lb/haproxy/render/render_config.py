@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.tuning import Settings
 from lb.haproxy.render import values
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.binds import check_distinct, check_not_identical
@@ -162,6 +163,21 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             balance=own.balance or self.balance,
             sticky_cookie=cookies.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
             page_cookie=cookies.page_cookie if own.page_cookie is None else own.page_cookie,
+        )
+
+    def tuning_settings(self, backend: str, *, uses_listener: bool) -> Settings:
+        """Return the settings that affect the retries and health checks of `backend`."""
+        own = self.settings_of(backend)
+        general_interval = self.health_check_interval if self.is_set("health_check_interval") else None
+        has_connect_timeout = own.timeout_connect or self.is_set("timeout_connect")
+        return Settings(
+            retry_non_idempotent=self.retry_non_idempotent,
+            waits=self.wait_of(backend) > 0,
+            uses_listener=uses_listener,
+            has_sticky_cookie=bool(own.sticky_cookie),
+            has_page_cookie=bool(own.page_cookie),
+            check_interval=own.health_check_interval or general_interval,
+            default_connect_timeout=None if has_connect_timeout else self.timeout_connect,
         )
 
     def wait_of(self, backend: str) -> float:

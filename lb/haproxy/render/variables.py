@@ -6,22 +6,30 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 
 from msgspec import Struct, to_builtins
 
-from lb.haproxy.api.old_worker_routing import use_server_rule
-from lb.haproxy.config import wait_for_server
+from lb.haproxy.backend.assemble import BackendLines, Features, assemble, format_options
+from lb.haproxy.backend.choices import read_draft
+from lb.haproxy.backend.modes import Mode
+from lb.haproxy.backend.tuning import Tuning, decide
+from lb.haproxy.backend.waiting import script
+from lb.haproxy.backend.waiting.plan import DEFAULTS_LINES, Waiting, frontend_rules
+from lb.haproxy.config.pages import page_arguments
 from lb.haproxy.config.parser import BLANK_DIGEST
+from lb.haproxy.config.proxy import CheckRequest, Proxy
 from lb.haproxy.process.failed_requests import HOST_CAPTURE, HOST_SAMPLE, LOG_LINES
-from lb.haproxy.render import backend_rules, routes
+from lb.haproxy.render import routes
 from lb.haproxy.render.basic_auth import auth_rules
 from lb.haproxy.render.binds import has_tls, with_ipv6
 from lb.haproxy.render.https import forwarding_rules
-from lb.haproxy.render.page_cookie import PAGE_SERVER, PAGE_SERVER_RULE, page_rules
 from lb.haproxy.render.render_config import DEFAULTS, Frontend, RenderConfig
-from lb.haproxy.render.resilience_defaults import Resilience
 from lb.haproxy.render.template_use import Variables
 from lb.haproxy.render.values import acl_lines
-from lb.haproxy.render.waiting import DEFAULTS_LINES, Waiting, frontend_rules
 from lb.policy.plan import Backend, Plan, Server
 
+DEFAULT_MAINTENANCE_PAGE = page_arguments(
+    "<!DOCTYPE html>\n<title>Down for maintenance</title>\n<h1>Down for maintenance</h1>\n"
+    "<p>Please try again later.</p>\n",
+    "built-in",
+)
 _OWN_LOG_LINE = re.compile(r"^\s*log\s+(?!global)|log-(format|level|separate)|option\s+(\w+log|logasap)\b")
 """Matches a line that adds a log target, or changes the level or the format of requests."""
 
@@ -37,7 +45,7 @@ class HostFacts(Struct, frozen=True):
 class Additions(Struct, frozen=True):
     """The lines that depend on the template's other lines, by backend. Empty in the probe and the draft."""
 
-    resilience: Mapping[str, Resilience] = {}  # for each backend that the template prints
+    backends: Mapping[str, BackendLines] = {}
     waiting: Mapping[str, Waiting] = {}
     lines_above_listener: int = 0  # where to splice in the section in which requests wait
 
@@ -53,10 +61,8 @@ class TemplateVariables(Struct, frozen=True):
     def of(self, plan: Plan, additions: Additions) -> Variables:
         """Return the variables for one rendering of `plan`."""
         config = self.config.effective
-        tables = (config.settings_of(backend.name) for backend in plan.backends)
-        cookies = Counter(table.sticky_cookie or table.page_cookie or "" for table in tables)
-        shared_cookies = {cookie for cookie, count in cookies.items() if count > 1}
-        backends = {b.name: self._backend(b, shared_cookies, additions) for b in plan.backends}
+        lines = additions.backends or self.backend_lines(plan, {}, {})
+        backends = {backend.name: self._backend(backend, lines[backend.name]) for backend in plan.backends}
         services = [name for name in backends if config.settings_of(name).is_tcp]
         wanted_names = [*(frontend.name for frontend in config.frontends), *services, "stats"]
         *names, stats_name = _frontend_names(wanted_names, backends.keys())
@@ -84,48 +90,52 @@ class TemplateVariables(Struct, frozen=True):
             "backends_digest": plan.digest,
         }
 
-    def _backend(self, backend: Backend, shared_cookies: Set[str], additions: Additions) -> Variables:
-        settings = self.config.settings_of(backend.name)
-        waiting = additions.waiting.get(backend.name, Waiting())
-        resilience = additions.resilience.get(backend.name, Resilience())
-        is_drafted = backend.name in additions.resilience
-        rules, last_rules = [], []
-        if settings.maintenance:
-            path = settings.maintenance_page or self.config.error_page_503
-            rules.append("# maintenance: respond without a server.")
-            page = self.host.pages.get(path, backend_rules.DEFAULT_MAINTENANCE_PAGE)
-            rules.append(f"http-request return status 503 {page}")
-        # A browser has one cookie of each name, so backends with the same name would overwrite it.
-        cookie = settings.sticky_cookie or settings.page_cookie or ""
-        own_cookie = f"{cookie}_{backend.name}" if cookie in shared_cookies else cookie
-        if settings.sticky_cookie:
-            rules += backend_rules.cookie_rules(cookie, own_cookie)
-            last_rules.append(backend_rules.named_server_rule(own_cookie))
-        elif settings.page_cookie and is_drafted:  # in the draft, these rules would count as the operator's
-            rules += (*page_rules(own_cookie), *resilience.page_cookie_lines)
-            last_rules.append(PAGE_SERVER_RULE)
-        if resilience.cookie_rules:
-            rules.append(
-                "# If an old worker reroutes a client (see use-server), an old date renews the cookie."
+    def backend_lines(
+        self, plan: Plan, draft: Mapping[str, Proxy], waiting: Mapping[str, Waiting]
+    ) -> dict[str, BackendLines]:
+        """Return the lines for each backend of `plan`. `draft` has the backends that the template prints."""
+        tables = {backend.name: self.config.settings_of(backend.name) for backend in plan.backends}
+        cookies = Counter(table.sticky_cookie or table.page_cookie for table in tables.values())
+        lines = {}
+        for name, table in tables.items():
+            proxy, wait = draft.get(name), waiting.get(name, Waiting())
+            page = self.host.pages.get(table.maintenance_page or self.config.error_page_503)
+            features = Features(
+                maintenance_page=(page or DEFAULT_MAINTENANCE_PAGE) if table.maintenance else "",
+                sticky_cookie=table.sticky_cookie or "",
+                # In the draft, the rules of a page cookie would count as the operator's.
+                page_cookie=(table.page_cookie or "") if proxy else "",
+                # A browser has one cookie of each name, so backends with the same name would overwrite it.
+                cookie_suffix=f"_{name}" if cookies[table.sticky_cookie or table.page_cookie] > 1 else "",
+                wait_lines=wait.lines,
+                auth_rules=tuple(auth_rules(name, table.basic_auth, table.basic_auth_paths)),
             )
-        rules += resilience.cookie_rules
-        # A request that has waited skips the later rules, which it has passed already.
-        rules += (*waiting.lines, *auth_rules(backend.name, settings.basic_auth, settings.basic_auth_paths))
-        cookie_sample = PAGE_SERVER if PAGE_SERVER_RULE in last_rules else resilience.cookie
+            tuning = self._tuning(proxy, wait) if proxy else Tuning()
+            lines[name] = assemble(name, proxy, tuning, features, Mode.GENERATED)
+        return lines
+
+    def _tuning(self, draft: Proxy, waiting: Waiting) -> Tuning:
+        config, name = self.config, draft.section.name
+        table = config.settings_of(name)
+        own_lines = table.lines if table.is_tcp else (*config.defaults_lines, *table.lines)
+        choices = read_draft(draft, own_lines, config.timeout_connect)
+        settings = config.tuning_settings(name, uses_listener=waiting.uses_listener)
+        return decide(choices, settings, Mode.GENERATED)
+
+    def _backend(self, backend: Backend, lines: BackendLines) -> Variables:
+        settings = self.config.settings_of(backend.name)
         return {
             **{key: getattr(settings, key) for key in (*settings.__struct_fields__, "timeouts", "is_tcp")},
             "name": backend.name,
             "binds": tuple(with_ipv6(settings.tcp_listen or (), self.host.ipv6_ports)),
-            "check_rules": tuple(backend_rules.check_rules(settings)),
-            "tolerance": resilience.tolerance,
-            "marks_down": resilience.marks_down,
-            "affinity_lines": list(resilience.affinity_lines),
-            "rules": rules,
-            "use_server": use_server_rule(
-                backend.name, cookie_sample, relies_on_retry=resilience.relies_on_retry
-            ),
+            "check_rules": tuple(_check_rules(settings.check_request)),
+            "tolerance": format_options(lines.tuning.tolerance),
+            "marks_down": lines.tuning.marks_down,
+            "affinity_lines": list(lines.options),
+            "rules": list(lines.rules),
+            "use_server": lines.old_worker_rule,
             "has_own_use_server": any("use-server" in line for line in settings.lines),
-            "cookie_server_rules": last_rules,
+            "cookie_server_rules": list(lines.cookie_server_rules),
             "servers": tuple(map(_server_variables, backend.servers)),
         }
 
@@ -154,6 +164,13 @@ class TemplateVariables(Struct, frozen=True):
         return {"name": name, "binds": binds, "backend": frontend.backend, "rules": tuple(rules)}
 
 
+def _check_rules(request: CheckRequest) -> Iterator[str]:
+    """Yield the lines that make the health check look like a client's request."""
+    if request.headers:
+        version = "" if request.host is None else " ver HTTP/1.1"
+        yield f"http-check send{version}{''.join(f' hdr {name} {value}' for name, value in request.headers)}"
+
+
 def _server_variables(server: Server) -> Variables:
     return {"name": server.name, "address": server.address, "id": server.id, "weight": server.weight}
 
@@ -170,7 +187,7 @@ def _global_defaults(config: RenderConfig) -> Iterator[str]:
     if config.is_set("close_spread_time"):
         yield f"close-spread-time {config.close_spread_time}"
     if config.has_waits:
-        yield from wait_for_server.global_lines(config.directory, keywords)
+        yield from script.global_lines(config.directory, keywords)
 
 
 def _discards_request_log(config: RenderConfig) -> bool:

@@ -7,12 +7,12 @@ never wrote to provides no servers.
 
 from msgspec import Struct
 
+from lb.haproxy.backend.waiting.plan import NO_WAIT_LINES
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.haproxy.config.parser import WAIT_NAME, Section
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
-from lb.haproxy.render.waiting import NO_WAIT_LINES
 from lb.policy.plan import PlanConfig, Registration, ServerKey
 from lb.policy.validation import is_server_name
 

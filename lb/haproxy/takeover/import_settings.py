@@ -6,7 +6,7 @@ lines are *carried over*: as template settings where the template has an equival
 Everything else is reported as lost, with a reason.
 
 The file is parsed like a user-managed haproxy.cfg (`lb.haproxy.config.user_config`). Unlike in a user-managed
-file, the options of `lb.haproxy.render.resilience_defaults` override the operator's values.
+file, the options of `lb.haproxy.backend.tuning` override the operator's values.
 """
 
 import re
@@ -16,10 +16,10 @@ from itertools import chain, pairwise
 from msgspec import Struct
 
 from gossip.text.phrases import counted
+from lb.haproxy.backend.released_lines import DEFAULT_OPTIONS
 from lb.haproxy.config.parser import NOT_UTF_8, Line, Section
 from lb.haproxy.config.user_config import UserConfig, has_conditions, is_socket
 from lb.haproxy.render.render_config import STRICT_KEYWORD, STRICT_REASON, RenderConfig
-from lb.haproxy.render.resilience_defaults import OPTIONS
 from lb.haproxy.render.table_key import keys_of
 from lb.haproxy.render.values import MAX_CARRIED_LINES, is_duration, line_problem
 from lb.policy.validation import is_safe_name
@@ -35,15 +35,18 @@ _REJECTED_GLOBAL = {
     "nbproc": "master-worker mode has one worker",
 }
 _TEMPLATE_LINES = ("mode http", "load-server-state-from-file global", "option idle-close-on-response")
-_REDUNDANT = frozenset((*_TEMPLATE_LINES, *(line for option in OPTIONS for line in option.lines)))
+_REDUNDANT = frozenset((*_TEMPLATE_LINES, *DEFAULT_OPTIONS))
 """Lines that the template already contains."""
 _REPLACED_DEFAULTS = (
-    *(option.words for option in OPTIONS if "srvtcpka" not in option.words),  # the operator may turn it off
+    ("retries",),
+    ("option", "redispatch"),
+    ("retry-on",),
     ("default-server",),
     ("balance",),
     ("load-server-state-from-file",),
     ("option", "idle-close-on-response"),
 )
+"""Keepalive is not listed, because the operator may turn it off."""
 _REFERENCE_KEYWORDS = (
     "default_backend",
     "use_backend",
@@ -122,7 +125,7 @@ def import_settings(content: bytes, admin_socket: str) -> ImportResult:
             lost.append(Loss(0, _describe(section), "conditional blocks cannot be carried over"))
             continue
         for line in section.lines:
-            text = " ".join(line.words)
+            text = line.directive
             if text in _REDUNDANT:
                 continue
             result = _classify(section.keyword, line, admin_socket) or _blocked_reason(line, dropped, lines)
@@ -146,7 +149,7 @@ def _blocked_reason(line: Line, dropped: Mapping[str, Section], lines: Mapping[s
     """Return why `line` cannot be added verbatim to the carried `lines`, or "" if it can."""
     if NOT_UTF_8 in line.text:
         return "it is not UTF-8: save the file as UTF-8"
-    text = " ".join(line.words)
+    text = line.directive
     if problem := line_problem(text):
         return problem
     if reference := _reference(line.words, dropped):

@@ -37,7 +37,10 @@ NOT_RUN = (
 """These tests check that a manual is up to date. `missing_files` checks the links to the users' files."""
 UNSTABLE = ("tests/integration/lb/cli/test_drain.py::test_drain_persists_on_all_balancers_until_undrain",)
 """This test waits for one load balancer's health check, and then asserts the result of another's."""
-MOVED_MODULES: dict[str, str] = {}
+MOVED_MODULES: dict[str, str] = {
+    "lb.haproxy.api.old_worker_routing": "lb.haproxy.backend.old_worker_routing",
+    "lb.haproxy.config.wait_for_server": "lb.haproxy.backend.waiting.script",
+}
 """The private modules that the release's tests import, and their present names. No manual names them."""
 REFERENCE_SITE = "tests/e2e/containers/test_reference_site.py"
 BY_FILE = ("--dist", "loadfile", "--no-loadscope-reorder")

@@ -8,7 +8,7 @@ from select import select
 
 import pytest
 
-from lb.haproxy.config.wait_for_server import COPY_NAME
+from lb.haproxy.backend.waiting.script import COPY_NAME
 from tests.integration.lb.cli.cli_runner import DETECTS_FAILURES
 from tests.support.load import HTTP_PORT, Http, Traffic
 from tests.support.site import APPLICATION_PORT, STATIC, TIMEOUT

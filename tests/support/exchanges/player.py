@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
+from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import Backend, Plan, Server

@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lb.haproxy.api.old_worker_routing import map_entries, new_cookie_rule, routing_facts, use_server_rule
+from lb.haproxy.backend.old_worker_routing import map_entries, new_cookie_rule, routing_facts, use_server_rule
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic
 

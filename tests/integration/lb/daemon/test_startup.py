@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.config.wait_for_server import COPY_NAME
+from lb.haproxy.backend.waiting.script import COPY_NAME
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile, RejectedError, ValidationTimeoutError
 from lb.haproxy.files.fallback_config import REPLACED_NAME
 from lb.haproxy.render.renderer import Renderer

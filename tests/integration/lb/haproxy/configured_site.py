@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 from http.client import HTTPResponse
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 
-from lb.haproxy.config.wait_for_server import with_installed_script
+from lb.haproxy.backend.waiting.script import with_installed_script
 from lb.haproxy.files.origin import FileOnDisk
 from lb.policy.plan import Backend, Plan, Server
 from lb.settings.loader import load_lb_config

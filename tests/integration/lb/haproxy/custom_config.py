@@ -6,7 +6,7 @@ from http.client import HTTPConnection
 
 import trio
 
-from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.backend.old_worker_routing import use_server_rule
 from tests.support.real_haproxy import HOST, HAProxySite
 
 

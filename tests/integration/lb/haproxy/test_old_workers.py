@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lb.haproxy.api.command_socket import CommandSocket
-from lb.haproxy.api.old_worker_routing import NO_SERVER, legacy_commands, map_entries, use_server_rule
+from lb.haproxy.backend.old_worker_routing import NO_SERVER, legacy_commands, map_entries, use_server_rule
+from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Renderer

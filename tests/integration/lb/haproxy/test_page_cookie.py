@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
+from lb.haproxy.backend.waiting.passes import SERVER_ID
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.render.wait_passes import SERVER_ID
 from tests.integration.lb.haproxy.waiting_site import WaitingSite
 
 pytestmark = pytest.mark.haproxy

@@ -18,8 +18,8 @@ from h2.connection import H2Connection
 from h2.events import ResponseReceived
 from msgspec.structs import replace
 
+from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT, has_just_rejected
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT, has_just_rejected
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.view import ServerName

@@ -22,8 +22,8 @@ from msgspec.structs import replace
 
 from lb.haproxy.api.blocking_socket import send_command
 from lb.haproxy.api.reload_state import EMPTY_STATE
+from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT
 from lb.haproxy.config.parser import WAIT_NAME
-from lb.haproxy.config.wait_for_server import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Renderer

@@ -11,7 +11,7 @@ import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
-from lb.haproxy.api.old_worker_routing import MAP
+from lb.haproxy.backend.old_worker_routing import MAP
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.process.validate import Validator

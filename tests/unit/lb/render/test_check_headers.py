@@ -3,8 +3,7 @@
 import pytest
 
 from lb.haproxy.config.proxy import CheckRequest
-from lb.haproxy.render.backend_rules import HTTPS_HEADER
-from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.backend_settings import HTTPS_HEADER, BackendSettings
 from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.routes import routed_hosts
 

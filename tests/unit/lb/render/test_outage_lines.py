@@ -2,9 +2,9 @@
 
 import pytest
 
+from lb.haproxy.backend.traits import read_rules
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import server_options
-from lb.haproxy.failover.backend_rules import read_rules
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import RenderConfig, Renderer, default_template

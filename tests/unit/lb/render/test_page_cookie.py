@@ -5,12 +5,13 @@ import re
 import pytest
 
 from gossip.errors import ConfigError
-from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.backend.choices import affinity_of
+from lb.haproxy.backend.cookies.page import SERVER
+from lb.haproxy.backend.old_worker_routing import use_server_rule
+from lb.haproxy.backend.traits import read_traits
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.page_cookie import PAGE_SERVER
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
-from lb.haproxy.render.traits import affinity_of, read_traits
 from lb.policy.traffic.inputs import Affinity
 from tests.unit.lb.render.test_affinity import PLAN, WAITS, generated
 
@@ -22,7 +23,7 @@ def lines_of(config, backend):
 
 
 def lines_without_page_rules(config, backend):
-    for_old_workers = use_server_rule(backend, PAGE_SERVER), use_server_rule(backend)
+    for_old_workers = use_server_rule(backend, SERVER), use_server_rule(backend)
     lines = (line.replace(*for_old_workers) for line in lines_of(config, backend))
     return [line for line in lines if "lb_page" not in line and line != "option redispatch -1"]
 

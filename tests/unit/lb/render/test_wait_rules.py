@@ -6,8 +6,10 @@ import pytest
 from jinja2 import Template
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.traits import waits_for_server
+from lb.haproxy.backend.waiting.blockers import state_fetches
+from lb.haproxy.backend.waiting.script import loads_script
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.config.wait_for_server import loads_script, state_fetches, waits_for_server
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.lint import waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer

@@ -2,10 +2,10 @@
 
 import pytest
 
-from lb.haproxy.api.old_worker_routing import use_server_rule
+from lb.haproxy.backend.cookies.page import SERVER_RULE
+from lb.haproxy.backend.old_worker_routing import use_server_rule
+from lb.haproxy.backend.traits import read_rules
 from lb.haproxy.config.parsed_config import parse_config
-from lb.haproxy.failover.backend_rules import backends_with_own_fallback, read_rules
-from lb.haproxy.render.page_cookie import PAGE_SERVER_RULE
 from lb.policy.traffic.inputs import Affinity, BackendRules
 
 HASHES = ("source", "uri whole", "url_param id", "hdr(host)", "hash path", "rdp-cookie")
@@ -49,7 +49,6 @@ def test_ejection_needs_the_setting(layout, line, affinity):
 )
 def test_a_rule_that_tests_a_backends_state_is_the_operators_fallback(rule, backends):
     config = parse_config(f"listen own\n    {rule}\n".encode())
-    assert backends_with_own_fallback(config) == backends
     rules = read_rules(config, dict.fromkeys(("own", "web", "api"), False))
     assert {name for name, each in rules.items() if each.has_own_fallback} == backends
 
@@ -71,7 +70,7 @@ def test_rules_have_the_connect_timeout(text, seconds):
     assert read_rules(parse_config(text.encode()), {"web": False})["web"].connect_timeout == seconds
 
 
-@pytest.mark.parametrize("line", [PAGE_SERVER_RULE, "balance roundrobin"])
+@pytest.mark.parametrize("line", [SERVER_RULE, "balance roundrobin"])
 def test_rules_say_whether_requests_follow_a_page_cookie(line):
     rules = read_rules(parse_config(f"backend web\n {line}\n".encode()), {"web": False})["web"]
-    assert (rules.has_page_cookie, rules.affinity) == (line == PAGE_SERVER_RULE, Affinity.NONE)
+    assert (rules.has_page_cookie, rules.affinity) == (line == SERVER_RULE, Affinity.NONE)

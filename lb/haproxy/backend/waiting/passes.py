@@ -1,27 +1,40 @@
-"""The lines of a backend that a waiting request passes twice, as `lb.haproxy.render.waiting` shows. No I/O.
+"""The lines of a backend that a waiting request passes twice.
 
-The lines make the two passes act like one, so that each of the operator's rules runs once. The PROXY protocol
-carries the client's address to the second pass. Both passes share one section, so conditions select the pass:
+The lines make the two passes act like one, so that each of the operator's rules runs once. Both passes share
+one section, so conditions select the pass. HAProxy runs the rules in this order:
 
-- `_WILL_WAIT`: the first pass, while the request is on its way to the listener.
-- `_SECOND_PASS`: the request comes from the listener.
-- `HAS_WAITED`: the first pass again, with the listener's response.
+    rule                                   pass     condition
+    set lb_will_wait                       first    HAS_NO_SERVER
+    503 without the script                 first    _WILL_WAIT, and the script has just rejected a request
+    set lb_no_server if HAProxy is full    first    _WILL_WAIT
+    add the wait to timeout server         first    _WILL_WAIT
+    503                                    either   lb_no_server
+    track an ID, and leave retries off     first    _WILL_WAIT
+    remove a repeated X-Forwarded-For      second   _SECOND_PASS
+    skip the operator's request rules      second   _SECOND_PASS
+    -- response --
+    repeat HAProxy's own error             first    HAS_WAITED
+    set lb_responded                       second   lb_wait
+    keep the sticky cookie                 first    HAS_WAITED
+    skip the operator's response rules     one      see `_skip_response_rules_in_one_pass`
+
+A second pass that again finds no server also acts as a first pass. Each "#" line is printed in haproxy.cfg.
 """
 
 import re
 from collections.abc import Iterator
 from itertools import chain, pairwise
 
-from lb.haproxy.config import wait_for_server
+from lb.haproxy.backend.choices import affinity_of
+from lb.haproxy.backend.cookies import page
+from lb.haproxy.backend.released_lines import is_password_rule
+from lb.haproxy.backend.waiting import cookie, script
+from lb.haproxy.backend.waiting.blockers import rule_that_reads_server
+from lb.haproxy.backend.waiting.listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
+from lb.haproxy.backend.waiting.script import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
 from lb.haproxy.config.parser import WAIT_NAME, unquoted
 from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
-from lb.haproxy.config.wait_for_server import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
-from lb.haproxy.render import wait_cookie
-from lb.haproxy.render.page_cookie import HAS_NO_PAGE_SERVER
-from lb.haproxy.render.traits import affinity_of
-from lb.haproxy.render.wait_blockers import rule_that_reads_server
-from lb.haproxy.render.wait_listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
 from lb.policy.traffic.inputs import Affinity
 
 SERVER_ID = 2**31 - 1
@@ -31,9 +44,9 @@ _WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _NEEDS_NO_SERVER = re.compile(
     r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
-    r"|http-request (deny|tarpit|reject|silent-drop|auth(?!.* lb\.password$))"
+    r"|http-request (deny|tarpit|reject|silent-drop|auth)"
 )
-"""Matches the lines that can end a request although no server is UP, except the rule of `basic_auth`."""
+"""Matches the lines that can end a request although no server is UP."""
 
 
 def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -53,7 +66,7 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
 
 
 def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
-    yield f"http-request {wait_for_server.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
+    yield f"http-request {script.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
@@ -63,7 +76,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
         yield from _extend_server_timeout(proxy, listener)
     yield "# lb:wait sets lb_no_server for a second pass at a timeout, 1,000 requests or half a maxconn."
     yield NO_SERVER_RULE
-    yield from wait_cookie.guard_backup_server(proxy)
+    yield from cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
     if can_second_pass_retry(proxy, listener):
         yield "# If a request waits at once, only its second pass resends it, so attempts do not multiply."
@@ -80,7 +93,7 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
         yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
     yield "# In the second pass, which alone has lb_wait, note that a server has responded."
     yield "http-response set-var(txn.lb_responded) int(1) if { var(txn.lb_wait) -m found }"
-    yield from wait_cookie.keep_in_response(proxy)
+    yield from cookie.keep_in_response(proxy)
     yield from _skip_response_rules_in_one_pass(proxy)
 
 
@@ -97,36 +110,40 @@ def _backup_server(proxy: Proxy, socket: str) -> str:
     # `HAS_NO_SERVER` and `NO_SERVER_DRAINS` recognize the backup server by this maxconn and maxqueue.
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
     words.append("send-proxy-v2 proxy-v2-options unique-id")  # carries ``lb_wait`` through a reload
-    # HTTP/1.1 would lose the status of a gRPC call that has no message.
-    servers = (line.words[3:] for line in proxy.section.lines if line.words[0].startswith("server"))
-    options = list(pairwise(map(unquoted, chain(proxy.default_options, *servers))))
+    return " ".join((*words, *_protocol_options(proxy)))
+
+
+def _protocol_options(proxy: Proxy) -> list[str]:
+    """Return the options for HTTP/2 if the servers use it. HTTP/1.1 loses an empty gRPC call's status."""
     if ("proto", "h2") in pairwise(proxy.default_options):
-        words.append("proto h2")
-    elif any(name in ("alpn", "npn", "proto") and "h2" in value.split(",") for name, value in options):
-        words.append("ws h1 proto h2")  # the servers may accept WebSockets only over HTTP/1.1
-    return " ".join(words)
+        return ["proto h2"]
+    servers = (line.words[3:] for line in proxy.section.lines if line.words[0].startswith("server"))
+    options = pairwise(map(unquoted, chain(proxy.default_options, *servers)))
+    offers_h2 = any(name in ("alpn", "npn", "proto") and "h2" in value.split(",") for name, value in options)
+    return ["ws h1 proto h2"] if offers_h2 else []  # the servers may accept WebSockets only over HTTP/1.1
 
 
 def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     """Yield the rule that sends a 503 without Lua while too many requests wait.
 
-    A rejection in Lua costs as much as five served requests.
-
-    The rule precedes the operator's rules, so it must spare each request that could get another response.
-    Only the 401 of `basic_auth` becomes a 503, so that rejections stay cheap for a site with a password.
+    A rejection in Lua costs as much as five served requests. This rule precedes the operator's rules, so it
+    must spare each request that could get another response: from a rule that needs no server, or from the
+    draining server that its cookie names. Only the 401 of `basic_auth` becomes a 503, so that rejections stay
+    cheap for a site with a password.
     """
-    if any(_NEEDS_NO_SERVER.match(" ".join(line.words)) for line in proxy.effective_lines):
+    lines = (line for line in proxy.effective_lines if not is_password_rule(line))
+    if any(_NEEDS_NO_SERVER.match(line.directive) for line in lines):
         return
     yield "# A cookie can still reach a draining server. This ACL says that the request cannot: either the"
     yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or the"
     yield "# request has no page cookie (+ stands for none). A draining server without a maxconn gives -1."
-    acl = wait_for_server.NOT_STICKY_ACL
-    yield f"acl {acl} {wait_for_server.NO_SERVER_DRAINS.strip('{ }')}"
+    acl = script.NOT_STICKY_ACL  # an ACL matches if any of its lines does
+    yield f"acl {acl} {script.NO_SERVER_DRAINS.strip('{ }')}"
     if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
-        yield f"acl {acl} {HAS_NO_PAGE_SERVER}"
+        yield f"acl {acl} {page.HAS_NO_SERVER}"
     yield "# For 100 ms after the script has found too many waiting requests, reject without running Lua."
     yield "# A stopping worker passes its requests on to the new worker instead."
-    is_at_limit = f"{wait_for_server.has_just_rejected(proxy.section.name)} !{{ stopping }}"
+    is_at_limit = f"{script.has_just_rejected(proxy.section.name)} !{{ stopping }}"
     yield f"http-request return status 503 default-errorfiles if {_WILL_WAIT} {is_at_limit} {acl}"
 
 
@@ -148,7 +165,7 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
     yield "# The script removes this header, ID,SERVER. SERVER carries the cookie of a `cookie` line, if any,"
     yield "# to the second pass."
-    yield f"http-request set-header {_ID_HEADER} %[uuid],{wait_cookie.named_server(proxy)} if {_WILL_WAIT}"
+    yield f"http-request set-header {_ID_HEADER} %[uuid],{cookie.named_server(proxy)} if {_WILL_WAIT}"
     yield "# gossip-lb has chosen a stick counter that your own lines do not use."
     yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
 

@@ -1,17 +1,14 @@
-"""The Lua script for the setting `wait_for_server`, and how to recognize its use in a configuration.
+"""How haproxy.cfg loads script.lua, and the names and conditions that the rules share with that script.
 
 HAProxy has no rule that waits for a server, so it loads a copy of the script from the directory of
 haproxy.cfg. That copy works without gossip-lb, and in a container that shares only this directory.
-`lb.haproxy.render.waiting` explains how requests wait.
 """
 
 import re
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container
 from pathlib import Path
-from typing import NamedTuple
 
-from lb.haproxy.config.parser import WAIT_NAME, Line, Section
-from lb.haproxy.config.proxy import Proxy
+from lb.haproxy.config.parser import WAIT_NAME
 
 SCRIPT = Path(__file__).with_suffix(".lua")
 COPY_NAME = ".lb.wait.lua"
@@ -29,7 +26,6 @@ HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the resp
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
 NOT_STICKY_ACL = "lb.not_sticky"
-_OWN_TEXTS = (BACKEND_ACTION, LIMITS_ACTION, WILL_WAIT_ACTION, HAS_NO_SERVER, NOT_STICKY_ACL)
 _CONVERSION_KEYWORD = "tune.lua.bool-sample-conversion"
 _CONVERSION = (
     "# This is HAProxy's default. Unless it is stated, HAProxy warns about every script.",
@@ -37,30 +33,7 @@ _CONVERSION = (
     f"{_CONVERSION_KEYWORD} pre-3.1-bug",
     ".endif",
 )
-_STATE_FETCH = re.compile(
-    r"\b(?:(?:nbsrv|be_conn_free|connslots)\b(?:\((?P<counted>[^)]*))?|(?P<one>srv_is_up)\((?:([^/)]*)/)?)"
-)
-"""Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
 _LOAD_LINE = re.compile(rb"(?m)^[ \t]*lua-load '[^'\n]*/%s'$" % re.escape(COPY_NAME.encode()))
-
-
-class StateFetch(NamedTuple):
-    """A `line` that tests whether the servers of `backend` are UP: all of them if it `counts_servers`."""
-
-    backend: str
-    line: Line
-    counts_servers: bool
-
-
-def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
-    """Yield the operator's tests of whether servers are UP. The rules of `wait_for_server` do not count."""
-    for section in sections:
-        for line in section.lines:
-            text = " ".join(line.words)
-            if any(own in text for own in _OWN_TEXTS):
-                continue
-            for fetch in _STATE_FETCH.finditer(text):
-                yield StateFetch(fetch["counted"] or fetch[3] or section.name, line, not fetch["one"])
 
 
 def has_just_rejected(backend: str) -> str:
@@ -80,12 +53,6 @@ def global_lines(directory: str, keywords: Container[str]) -> tuple[str, ...]:
         *(() if has_conversion else _CONVERSION),
         _load_line(Path(directory, COPY_NAME)),
     )
-
-
-def waits_for_server(proxy: Proxy) -> bool:
-    """Return whether the requests of `proxy` wait while it has no server."""
-    rules = ("http-request", BACKEND_ACTION), NO_SERVER_RULE.split()
-    return any(proxy.find(*words) is not None for words in rules)
 
 
 def loads_script(content: bytes) -> bool:

@@ -1,15 +1,13 @@
-"""The lines of the listener that holds a request between its two passes through a backend. No I/O.
-
-`lb.haproxy.render.waiting` explains the passes and their ``txn.lb_`` variables.
-"""
+"""The lines of the listener that holds a request between its two passes through a backend."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
+from lb.haproxy.backend.released_lines import IDEMPOTENT, RETRY_GUARD, RETRY_GUARD_LINES
+from lb.haproxy.backend.waiting import cookie
+from lb.haproxy.backend.waiting.script import LIMITS_ACTION
 from lb.haproxy.config.proxy import Proxy
-from lb.haproxy.config.wait_for_server import LIMITS_ACTION
-from lb.haproxy.render import wait_cookie
 
 ERROR_HEADER = "X-Gossip-Error"
 ERRORS = ("502", "503", "504")
@@ -33,8 +31,6 @@ SHARED_LINES = (
     f"!{{ res.hdr({ERROR_HEADER}) {' '.join(ERRORS)} }}",
 )
 _WAS_RETRIED = "!{ var(txn.lb_untried) -m found }"
-_IDEMPOTENT = "method GET HEAD OPTIONS PUT DELETE TRACE"
-_TEMPLATE_RETRY_RULE = "http-request disable-l7-retry unless idempotent"
 
 
 class Listener(Struct, frozen=True):
@@ -59,7 +55,7 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
     yield from _retry_rules(proxy, listener, is_backend)
-    yield from wait_cookie.restore_in_request(proxy, is_backend)
+    yield from cookie.restore_in_request(proxy, is_backend)
 
 
 def limits_rule(frontends: Iterable[Proxy]) -> str:
@@ -78,9 +74,9 @@ def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[
     else:
         yield "# Only the first pass retries, because the second pass would skip your own rules."
         yield f"http-request disable-l7-retry if {is_backend}"
-    if proxy.find(*_TEMPLATE_RETRY_RULE.split()):  # the second pass skips this rule, so repeat it here
+    if proxy.find(*RETRY_GUARD.split()):  # the second pass skips this rule, so repeat it here
         yield "# A request such as a POST must not run twice."
-        yield f"http-request disable-l7-retry if {is_backend} !{{ {_IDEMPOTENT} }}"
+        yield f"http-request disable-l7-retry if {is_backend} !{{ {IDEMPOTENT} }}"
     retry_on = proxy.find("retry-on")
     if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
         # The first pass would retry a 503, and so wait again. It restores the status from the header.
@@ -89,6 +85,6 @@ def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[
 
 def can_second_pass_retry(proxy: Proxy, listener: Listener) -> bool:
     """Return whether no rule of the operator restricts retries. The second pass would skip such a rule."""
-    lines = (" ".join(line.words) for each in (proxy, *listener.frontends) for line in each.effective_lines)
+    lines = (line.directive for each in (proxy, *listener.frontends) for line in each.effective_lines)
     rules = {line for line in lines if "disable-l7-retry" in line or line.startswith("acl idempotent ")}
-    return rules <= {_TEMPLATE_RETRY_RULE, f"acl idempotent {_IDEMPOTENT}"} and not proxy.find("use_backend")
+    return rules <= RETRY_GUARD_LINES and not proxy.find("use_backend")

@@ -7,7 +7,7 @@
 
 `lb.policy.page_drains` decides how long the cookie reaches a drained server.
 
-A request that waits passes its backend twice (`lb.haproxy.render.waiting`). These lines run in both passes,
+A request that waits passes its backend twice (`lb.haproxy.backend.waiting`). These lines run in both passes,
 so the second pass needs no variable of the first.
 """
 
@@ -18,14 +18,18 @@ from lb.haproxy.config.parser import WAIT_NAME
 COOKIE_SECONDS = 30
 LOADING_SECONDS = 2
 """Seconds after a balanced page in which further pages follow the cookie."""
-PAGE_SERVER = "var(txn.lb_page_server)"
-HAS_NO_PAGE_SERVER = "var(txn.lb_page_server,+) -m str +"
+SERVER = "var(txn.lb_page_server)"
+HAS_NO_SERVER = "var(txn.lb_page_server,+) -m str +"
 """An ACL cannot negate, so this test gives the unset variable a default that is not a server's name."""
-PAGE_SERVER_RULE = f"use-server %[{PAGE_SERVER}] if {{ {PAGE_SERVER} -m found }}"
+SERVER_RULE = f"use-server %[{SERVER}] if {{ {SERVER} -m found }}"
+REDISPATCH_COMMENT = (
+    "# page_cookie: a healthy server may close a reused connection, and only that server has the page's",
+    "# files. So a request with the cookie moves only at its last retry, or once its server is DOWN.",
+)
 _ATTRIBUTES = "Path=/; HttpOnly; SameSite=Lax%[var(txn.lb_page_secure)]"
 
 
-def page_rules(cookie: str) -> Iterator[str]:
+def rules(cookie: str) -> Iterator[str]:
     """Yield the rules that read and set `cookie`. They must precede the lines of `wait_for_server`."""
     marker = f"{cookie}.loading"
     is_page, is_balanced = "{ var(txn.lb_page) -m found }", "{ var(txn.lb_page_balanced) -m found }"

@@ -19,7 +19,7 @@ wrong. While the old worker's balancing is right, these are the requests with a 
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
+from collections.abc import Hashable, Iterator, Mapping, Set
 from enum import StrEnum
 from heapq import merge
 from itertools import count, islice, repeat
@@ -38,7 +38,6 @@ SLOTS_PER_SERVER = 2
 NO_SERVER = "+"
 """An invalid server name, which makes HAProxy balance as usual."""
 
-_CHOICE = f"%[rand,mod({SLOTS_VARIABLE})"
 _IS_OLD_WORKER = f"{{ var({SLOTS_VARIABLE}) -m found }}"
 _LEGACY_VARIABLE = "proc.lb_use_"
 _REMOVED = ServerView(Traffic.MAINTENANCE)
@@ -60,7 +59,7 @@ def use_server_rule(backend: str, cookie: str = "", *, relies_on_retry: bool = F
 
     With `relies_on_retry`, the rule leaves it to HAProxy's retry to avoid a crashed server.
     """
-    rule = f"use-server {_CHOICE},concat(/slot/{backend}),map({MAP})]"
+    rule = f"use-server %[rand,mod({SLOTS_VARIABLE}),concat(/slot/{backend}),map({MAP})]"
     balances_wrongly = _balances_wrongly(backend, relies_on_retry)
     if not cookie:
         return f"{rule} if {balances_wrongly}"
@@ -71,7 +70,8 @@ def use_server_rule(backend: str, cookie: str = "", *, relies_on_retry: bool = F
 def new_cookie_rule(backend: str, cookie: str, name: str, *, relies_on_retry: bool = False) -> str:
     """Return the rule that gives a rerouted client the sticky cookie `name` of its new server.
 
-    After ``use-server``, HAProxy inserts a cookie only to replace an old date. So this rule adds such a date.
+    After ``use-server``, HAProxy inserts a cookie only to replace an old date. So this rule adds such a date:
+    in ``-|AAAAB``, the dash names no server, and the rest is the cookie's last use, in 1970.
     """
     is_valid, is_gone = (_cookie_is(backend, cookie, each) for each in ("usable newer", "gone"))
     condition = f"{_balances_wrongly(backend, relies_on_retry)} !{is_valid} || {_IS_OLD_WORKER} {is_gone}"
@@ -85,11 +85,6 @@ def _balances_wrongly(backend: str, relies_on_retry: bool) -> str:
 
 def _cookie_is(backend: str, cookie: str, values: str) -> str:
     return f"{{ {cookie},concat(/cookie/{backend}),map({MAP}) -m str {values} }}"
-
-
-def is_use_server_rule(words: Sequence[str]) -> bool:
-    """Return whether a line of haproxy.cfg is the `use_server_rule` of this or an earlier release."""
-    return " ".join(words[:2]).startswith((f"use-server {_CHOICE}", f"use-server %[var({_LEGACY_VARIABLE}"))
 
 
 def count_slots(old: Servers) -> int:

@@ -2,13 +2,15 @@
 
 import pytest
 
+from lb.haproxy.backend import tuning
+from lb.haproxy.backend.assemble import format_options
 from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
+from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer, Protection
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.haproxy.render.resilience_defaults import Protection, missing_global_lines, protect
 from lb.policy.plan import PlanConfig, make_plan
 from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
@@ -17,9 +19,9 @@ from tests.unit.lb.render.sample_configs import ORDINARY, rendered
 PLAN = make_plan([], PlanConfig(backends=("web", "api"))).plan
 
 
-def protection(*lines: str, defaults: str = "mode http") -> Protection:
+def protection(*lines: str, defaults: str = "mode http", **settings) -> Protection:
     text = f"defaults\n    {defaults}\nbackend nodes\n" + "".join(f"    {line}\n" for line in lines)
-    return protect(UserConfig(text.encode()).proxy("nodes"))
+    return ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig(**settings)).protections["nodes"]
 
 
 @pytest.mark.parametrize(
@@ -124,6 +126,18 @@ def test_requests_that_the_user_pins_to_a_server_are_not_redispatched(own: str) 
     assert not any("redispatch" in line for line in protection(own).lines)
 
 
+@pytest.mark.parametrize("tcp_listen", [None, (":5432",)])
+def test_the_templates_literals_are_the_defaults_of_a_user_managed_backend(tcp_listen) -> None:
+    config = RenderConfig(backend={"api": BackendSettings(tcp_listen=tcp_listen)})
+    proxy = UserConfig(Renderer(config).render(PLAN)).proxy("api")
+    starts = ("retries", "option redispatch", "retry-on", "option srvtcpka", "srvtcpka-", "default-server")
+    literals = [line.directive for line in proxy.effective_lines if line.directive.startswith(starts)]
+    defaults = protection(defaults="mode tcp" if tcp_listen else "mode http").lines
+    assert literals == [line for line in defaults if not line.startswith("use-server")]
+    assert literals[0] == f"retries {tuning.RETRIES}"
+    assert literals[-1] == f"default-server {format_options(tuning.FAST_CHECKS)}"
+
+
 def test_other_server_options_do_not_prevent_the_health_checks_of_the_built_in_template() -> None:
     (built_in,) = {
         line.strip()
@@ -184,9 +198,8 @@ def test_zero_warning_file_does_not_load_server_states() -> None:
 
 
 def test_posts_are_retried_only_if_enabled() -> None:
-    proxy = UserConfig(ORDINARY.encode()).proxy("nodes")
-    assert protect(proxy).rules
-    assert not protect(proxy, retry_non_idempotent=True).rules
+    assert protection().rules
+    assert not protection(retry_non_idempotent=True).rules
 
 
 @pytest.mark.parametrize(
@@ -212,7 +225,8 @@ def test_rule_against_retrying_posts_precedes_user_rules() -> None:
     ("line", "added"), [("maxconn 9", ("max-spread-checks 10ms",)), ("max-spread-checks 1s", ())]
 )
 def test_first_checks_are_hastened_unless_the_operator_has_set_their_spread(line: str, added) -> None:
-    assert missing_global_lines(UserConfig(f"global\n    {line}\n".encode())) == added
+    managed = extract_managed_lines(rendered(ORDINARY.replace("maxconn 2000", line)).encode()).decode()
+    assert tuple(each.strip() for each in managed.splitlines() if "max-spread-checks" in each) == added
 
 
 @pytest.mark.parametrize(

@@ -1,14 +1,16 @@
-"""Finds the operator's lines that keep a backend from using the waiting listener. No I/O.
+"""Finds the operator's lines that keep a backend from using the waiting listener.
 
-A request that waits in the listener passes its backend twice (`lb.haproxy.render.waiting`). Only the first
-pass knows the client's connection and variables, and only the second pass knows the server. A *blocker* is a
-line that a second pass, or the backup server that leads to it, would give another meaning.
+Only the first pass knows the client's connection and variables, and only the second pass knows the server. A
+*blocker* is a line that a second pass, or the backup server that leads to it, would give another meaning.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
-from lb.haproxy.config.parser import Line, unquoted
+from lb.haproxy.backend.cookies.sticky import cookie_name
+from lb.haproxy.backend.released_lines import is_wait_rule
+from lb.haproxy.config.parser import Line, Section
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import RESPONSE_RULES
 
@@ -34,6 +36,27 @@ _BLOCKING_OPTIONS = frozenset(("backup", "track", "redir", "socks4", "namespace"
 """With ``crt``, the listener would let any local process use HAProxy's client certificate."""
 _STICK_COUNTERS = ("2", "1", "0")
 """HAProxy's stick counters. Operators rarely use the highest, so the listener prefers it."""
+_STATE_FETCH = re.compile(
+    r"\b(?:(?:nbsrv|be_conn_free|connslots)\b(?:\((?P<counted>[^)]*))?|(?P<one>srv_is_up)\((?:([^/)]*)/)?)"
+)
+"""Matches ``nbsrv(BACKEND)`` and ``srv_is_up(BACKEND/SERVER)``. Without BACKEND, they mean their section."""
+
+
+class StateFetch(NamedTuple):
+    """A `line` that tests whether the servers of `backend` are UP: all of them if it `counts_servers`."""
+
+    backend: str
+    line: Line
+    counts_servers: bool
+
+
+def state_fetches(sections: Iterable[Section]) -> Iterator[StateFetch]:
+    """Yield the operator's tests of whether servers are UP. The rules of `wait_for_server` do not count."""
+    for section in sections:
+        for line in section.lines:
+            for fetch in _STATE_FETCH.finditer(line.directive):
+                if not is_wait_rule(line):
+                    yield StateFetch(fetch["counted"] or fetch[3] or section.name, line, not fetch["one"])
 
 
 def find_blockers(proxy: Proxy, frontends: Sequence[Proxy]) -> Iterator[Line]:
@@ -67,7 +90,7 @@ def _headers_that_name_the_server(frontend: Proxy) -> Iterator[Line]:
 def _disturbs_choice_of_server(line: Line, sticky_cookie: str) -> bool:
     """Return whether `line` needs the first pass to reach a server, or would affect the backup server."""
     keyword = line.words[0]
-    if keyword in _SECOND_PASS_LINES and _CLIENT_STATE.search(" ".join(line.words)):
+    if keyword in _SECOND_PASS_LINES and _CLIENT_STATE.search(line.directive):
         return True
     if _NAMED_BY_CLIENT.match(" ".join(line.words[:2])):
         return line.words[1] != f"%[req.cook({sticky_cookie})]"  # the waiting rules check that cookie
@@ -85,13 +108,7 @@ def free_counters(proxies: Iterable[Proxy]) -> list[str]:
 def _counter_rules(proxies: Iterable[Proxy]) -> dict[str, Line]:
     """Return a rule for each stick counter that `proxies` use. HAProxy ignores a counter's second rule."""
     lines = (line for proxy in proxies for line in proxy.effective_lines)
-    return {number: line for line in lines for number in _COUNTER.findall(" ".join(line.words))}
-
-
-def cookie_name(proxy: Proxy) -> str:
-    """Return the name of the sticky cookie of `proxy`, or ""."""
-    line = proxy.find("cookie")
-    return unquoted("".join(line.words[1:2])) if line else ""
+    return {number: line for line in lines for number in _COUNTER.findall(line.directive)}
 
 
 def rule_that_reads_server(proxy: Proxy, keyword: str) -> Line | None:
@@ -101,4 +118,4 @@ def rule_that_reads_server(proxy: Proxy, keyword: str) -> Line | None:
 
 def _rule_that_reads(proxy: Proxy, keyword: str, values: re.Pattern[str]) -> Line | None:
     rules = (line for line in proxy.effective_lines if line.words[0] == keyword)
-    return next((line for line in rules if values.search(" ".join(line.words))), None)
+    return next((line for line in rules if values.search(line.directive)), None)

@@ -1,37 +1,7 @@
-"""The lines that make requests wait while their backend has no server. No I/O.
+"""Decides how the requests of each backend wait.
 
-The backend gets a last backup server, which leads to a listener of the same HAProxy. So a request arrives
-there whenever load balancing finds no other server, also after failed connection attempts. The listener holds
-the request until the backend has a server, and then sends it through the backend a second time::
-
-    client -> frontend -> backend -> backup server -> listener -> backend -> server
-              '--------- first pass ----------'       '----- second pass -----'
-
-Each pass is an HTTP transaction with its own ``txn.`` variables. A request takes these steps:
-
-1. The first pass sets ``lb_will_wait`` if the backend has only its backup server.
-2. The listener stores the deadline in ``lb_wait``, and the server of the sticky cookie in ``lb_sticky``. It
-   sets ``lb_untried`` if no pass has retried the request, so that the second pass may. The request waits.
-3. If the request may not wait or has waited in vain, a Lua script sets ``lb_no_server``, which causes a 503.
-4. The second pass sets ``lb_responded`` when a server responds. Any other response is HAProxy's own.
-5. The first pass stores the status of HAProxy's own error in ``lb_error``, and sends its frontend's page
-   instead. It keeps the sticky cookie that the second pass has inserted in ``lb_cookie``.
-
-A request that arrives after failed connection attempts has missed step 1. It still waits, but can lose its
-sticky server, and its wait counts towards ``timeout server``.
-
-After a reload, the old worker gets no more servers. So it ends each wait at once, and the backup server takes
-the request to the new worker's listener, for a further pass. The socket is abstract, because a chroot would
-hide a file.
-
-This module decides which backends can use the listener. The others get a single rule that waits before the
-first connection attempt. Its sibling modules do the rest:
-
-- `wait_blockers` finds the operator's lines that would not work in two passes.
-- `wait_passes` has the backend's lines, and `wait_listener` has the listener's lines.
-- `wait_cookie` has the lines of both that concern a sticky cookie.
-
-The ``lua.`` actions are in the script of `lb.haproxy.config.wait_for_server`.
+A backend uses the listener unless one of its lines is a blocker (see `blockers`). It then gets a single rule
+instead, which waits before the first connection attempt.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -39,12 +9,12 @@ from hashlib import sha256
 
 from msgspec import Struct
 
-from lb.haproxy.config import wait_for_server
+from lb.haproxy.backend.waiting import script
+from lb.haproxy.backend.waiting.blockers import find_blockers, free_counters, state_fetches
+from lb.haproxy.backend.waiting.listener import SHARED_LINES, Listener, limits_rule, listener_lines
+from lb.haproxy.backend.waiting.passes import abort_option, backend_lines
 from lb.haproxy.config.parser import WAIT_NAME, Line, Section, unquoted
 from lb.haproxy.config.proxy import Proxy, proxies_of, seconds_of
-from lb.haproxy.render.wait_blockers import find_blockers, free_counters
-from lb.haproxy.render.wait_listener import SHARED_LINES, Listener, limits_rule, listener_lines
-from lb.haproxy.render.wait_passes import abort_option, backend_lines
 
 MAX_BACKLOG = 1000
 """The most connections of one backend that the kernel queues for the listener."""
@@ -89,7 +59,7 @@ def plan_waiting(
     if not any(waits.values()):
         return {}
     # The backup server would change the result of a line that counts a backend's servers.
-    fetches = wait_for_server.state_fetches(sections)
+    fetches = state_fetches(sections)
     counting_lines = {each.backend: each.line for each in fetches if each.counts_servers}
     site = _site_id(sections, directory)
     backlog = _backlog(sections, backends=sum(seconds > 0 for seconds in waits.values()))
@@ -161,10 +131,10 @@ def _do_not_wait(proxy: Proxy) -> Waiting:
 def _wait_in_backend(proxy: Proxy, milliseconds: int, frontends: Sequence[Proxy], blocker: Line) -> Waiting:
     """Return the lines for a backend that cannot use the listener, because of the line `blocker`."""
     # An old worker gets no more servers. In HAProxy 2.6, its ``nbsrv`` is 0 even if its servers are UP.
-    rule = f"http-request {wait_for_server.BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
-    rule += f" !{wait_for_server.has_just_rejected(proxy.section.name)}"
+    rule = f"http-request {script.BACKEND_ACTION} {milliseconds} if {{ nbsrv eq 0 }} !{{ stopping }}"
+    rule += f" !{script.has_just_rejected(proxy.section.name)}"
     limitation = (
-        f"because of '{' '.join(blocker.words)}', requests wait only if they arrive while no server is UP, "
+        f"because of '{blocker.directive}', requests wait only if they arrive while no server is UP, "
         "and fail if HAProxy is reloaded meanwhile"
     )
     label = "# wait_for_server: hold new requests while no server is UP."

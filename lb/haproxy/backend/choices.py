@@ -1,0 +1,164 @@
+"""Reads what the operator has set in a backend and its ``defaults`` section."""
+
+from collections.abc import Iterable, Iterator, Mapping, Set
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lb.haproxy.backend import released_lines
+from lb.haproxy.config.parser import Line, server_options, split_words
+from lb.haproxy.config.proxy import Proxy
+from lb.policy.traffic.inputs import Affinity
+
+OBSERVE_KEYWORDS = frozenset(("observe", "error-limit", "on-error"))
+"""The server options with which failed requests affect a server's health."""
+_TIMING_KEYWORDS = frozenset(
+    ("inter", "fastinter", "downinter", "fall", "rise", *OBSERVE_KEYWORDS, "on-marked-down", "on-marked-up")
+)
+"""The server options that decide when a server changes its state, or attach an action to that change."""
+_FIRST_OPTION = {"default-server": 1, "server": 3, "server-template": 4}
+"""The index of the first server option in each kind of line."""
+_CONNECTION_LIMITS = ("option tcpka", "srvtcpka-idle", "srvtcpka-intvl", "srvtcpka-cnt", "timeout tunnel")
+"""The lines that decide how long a connection may last. A tunnel is a WebSocket, which cannot be retried."""
+_UNHASHED = ("roundrobin", "static-rr", "leastconn", "first", "random")
+"""The algorithms of ``balance`` that ignore the request and its client."""
+
+
+class Choices(Struct, frozen=True, kw_only=True):
+    """The operator's choices for one backend. A ``has_`` field says that the operator has set that option."""
+
+    is_http: bool
+    affinity: Affinity
+    pins_requests: bool  # requests stay with their server even if that server is DOWN
+    has_retries: bool
+    has_redispatch: bool
+    has_retry_on: bool
+    may_resend: bool  # HAProxy may retry a request that a server has already received
+    has_keepalive: bool
+    suits_keepalive: bool  # closing a silent connection leads to a retry, and overrides no limit
+    is_checked: bool
+    has_check_timing: bool  # ``timeout check``, or any of `_TIMING_KEYWORDS`
+    server_options: Mapping[str, str]  # from the operator's ``default-server`` lines
+    server_keywords: Set[str]  # the names of `server_options`, and of observe options edited in the template
+    timeouts: Set[str]  # such as "connect"
+
+
+def read_choices(proxy: Proxy) -> Choices:
+    """Return the choices in `proxy`, all of whose lines are the operator's, as in a user-managed file."""
+    retry_on = proxy.find("retry-on")
+    never_resends = retry_on is not None and {"none", "conn-failure"}.issuperset(retry_on.words[1:])
+    return Choices(
+        is_http=proxy.is_http,
+        affinity=affinity_of(proxy),
+        pins_requests=proxy.pins_requests,
+        has_retries=proxy.find("retries") is not None,
+        has_redispatch=proxy.find("option", "redispatch") is not None,
+        has_retry_on=retry_on is not None,
+        may_resend=proxy.is_http and not never_resends,
+        has_keepalive=proxy.find("option", "srvtcpka") is not None,
+        suits_keepalive=_suits_keepalive(proxy),
+        # HAProxy rejects a check on a server that tracks another server.
+        is_checked=proxy.server_keywords().isdisjoint(("no-check", "track")),
+        has_check_timing=any(_check_timing_lines(proxy)),
+        server_options=server_options(proxy.default_options),
+        server_keywords=proxy.server_keywords(),
+        timeouts={name for name in ("connect", "queue", "tarpit") if proxy.find("timeout", name)},
+    )
+
+
+def read_draft(draft: Proxy, own_lines: Iterable[str], timeout_connect: str) -> Choices:
+    """Return the choices in a generated backend. `draft` is what the template prints without any `Tuning`.
+
+    `own_lines` come from the settings, and count even if they repeat a default. A line of the template counts
+    only if the operator has edited it. `timeout_connect` is the value that the template was given.
+    """
+    lines = [Line(0, text, split_words(text)) for text in own_lines]
+    lines += released_lines.chosen_lines(draft, timeout_connect)
+    choices = read_choices(replace(draft, effective_lines=tuple(lines)))
+    has_timing_options = not _TIMING_KEYWORDS.isdisjoint(choices.server_options)
+    return replace(
+        choices,
+        has_retries=not released_lines.has_only_default_retries(draft),
+        has_retry_on=not released_lines.has_default_retry_on(draft),
+        has_check_timing=has_timing_options or not released_lines.has_fast_checks(draft),
+        server_keywords=choices.server_keywords | released_lines.edited_observe_options(draft),
+    )
+
+
+def overriding_lines(proxy: Proxy, choices: Choices) -> Iterator[Line]:
+    """Yield the lines of a user-managed `proxy` that take the place of a default."""
+    is_default = {
+        "retries": True,
+        "option redispatch": not choices.pins_requests,
+        "retry-on": choices.is_http,
+        "option srvtcpka": choices.suits_keepalive,
+    }
+    yield from filter(None, (proxy.find(*start.split()) for start in is_default if is_default[start]))
+    yield from _check_timing_lines(proxy)
+
+
+def affinity_of(proxy: Proxy) -> Affinity:
+    """Return what ties the requests of `proxy` to its servers."""
+    balance = proxy.find("balance")
+    algorithm = "".join(balance.words[1:2]) if balance else ""
+    if algorithm and not algorithm.startswith(_UNHASHED):
+        return Affinity.HASH
+    return Affinity.SESSION if has_persistence(proxy) else Affinity.NONE
+
+
+def has_persistence(proxy: Proxy) -> bool:
+    """Return whether a rule ties clients to a server. A page cookie does not, because pages are balanced."""
+    rules = _placement_rules(proxy, "cookie", "stick", "persist", "use-server")
+    return not all(map(released_lines.is_page_cookie_rule, rules))
+
+
+def relies_on_retry(proxy: Proxy) -> bool:
+    """Return whether an old worker should leave a crashed server to HAProxy's retry.
+
+    That retry takes seconds, but rerouting would also move the clients that a hash or a rule has placed.
+    """
+    if not _fails_over(proxy, "conn-failure"):
+        return False
+    if affinity_of(proxy) is Affinity.HASH:  # any other type of hash chooses the crashed server again
+        hash_type = proxy.find("hash-type")
+        return hash_type is not None and "consistent" in hash_type.words
+    rules = _placement_rules(proxy, "stick", "use-server")
+    return not all(released_lines.is_sticky_cookie_rule(line, proxy) for line in rules)
+
+
+def _placement_rules(proxy: Proxy, *keywords: str) -> Iterator[Line]:
+    """Yield the lines with one of `keywords`, except the rule that applies only in an old worker."""
+    lines = (line for line in proxy.effective_lines if line.words[0] in keywords)
+    return (line for line in lines if not released_lines.is_old_worker_rule(line))
+
+
+def _suits_keepalive(proxy: Proxy) -> bool:
+    if not proxy.is_http or any(proxy.find(*start.split()) for start in _CONNECTION_LIMITS):
+        return False
+    # Without a retry at another server, closing a connection would fail a request that might still succeed.
+    never_retries = any(line.directive == "http-request disable-l7-retry" for line in proxy.effective_lines)
+    return not never_retries and _fails_over(proxy, "empty-response")
+
+
+def _fails_over(proxy: Proxy, failure: str) -> bool:
+    """Return whether the lines allow a retry at another server after `failure`, a value of ``retry-on``."""
+    retry_on, retries = proxy.find("retry-on"), proxy.find("retries")
+    if retry_on is not None and {failure, "all-retryable-errors"}.isdisjoint(retry_on.words):
+        return False
+    if retries is not None and retries.words[-1] == "0":
+        return False
+    redispatch = proxy.find("option", "redispatch")
+    if redispatch is None:
+        return not proxy.pins_requests
+    return redispatch.words[0] != "no" and redispatch.words[-1] != "0"
+
+
+def _check_timing_lines(proxy: Proxy) -> Iterator[Line]:
+    """Yield the lines that decide how soon a server of `proxy` is marked DOWN or UP."""
+    if timeout := proxy.find("timeout", "check"):
+        yield timeout
+    static_servers = (line for line in proxy.section.lines if line.words[0] == "server")
+    for line in (*proxy.effective_lines, *static_servers):
+        start = _FIRST_OPTION.get(line.words[0])
+        if start is not None and not _TIMING_KEYWORDS.isdisjoint(server_options(line.words[start:])):
+            yield line
