@@ -1,24 +1,16 @@
 # The long tests. The Makefile includes this file.
 
-.PHONY: soak soak-share fuzz soak-ten-hosts soak-together soak-containers soak-processes soak-computing soak-tests soak-properties soak-seeds soak-haproxy
-.PHONY: application-peers
+# Each part is meant to take under two hours on two cores. Every test of the level `soak` is in exactly one part.
+SOAK_PARTS := ten-hosts busy-site operators healthy-sites applications departures sites others \
+  updates swarm containers guarantees clusters haproxy seeds random
 
-soak: $(VENV)/compiled system-peers page-peers application-peers build-images package  ## all long tests, random examples and 1,000 seeds (several hours)
-	@$(MAKE) $(IN_TURN) soak-ten-hosts soak-together
+.PHONY: soak $(SOAK_PARTS:%=soak-%) soak-properties soak-share fuzz application-peers
 
-# The long tests mostly wait, but two cores cannot run two sites of containers. The parts that only compute get the
-# CPU time that is left.
+# The parts run one after the other, because two cores cannot run two sites.
 IN_TURN := --no-print-directory --jobs=1 --keep-going
 
-soak-together:
-	@$(TOGETHER) soak-containers soak-processes soak-computing
-
-# A fuzzer has a time limit. At a low priority, it would reach that limit before its first input.
-soak-processes:
-	@$(MAKE) $(IN_TURN) soak-tests soak-haproxy fuzz
-
-soak-computing:
-	@nice -n 19 $(MAKE) $(IN_TURN) soak-seeds soak-properties
+soak:  ## all long tests, random examples and 1,000 seeds (many hours); `make soak-PART` runs one part of tests/README.md
+	@$(MAKE) $(IN_TURN) $(SOAK_PARTS:%=soak-%)
 
 build/released/dist: tests/support/releases.py
 	rm -rf $(@D) && git clone -q . $(@D) && git -C $(@D) checkout -q $(LAST_RELEASE)
@@ -46,17 +38,37 @@ application-peers: $(addprefix .peers/,mariadb/usr/sbin/mariadbd wordpress/usr/b
 	$(@D)/bin/pip install -q --require-hashes -r $<
 	@touch $@
 
-soak-containers: build/released/dist .peers/docker
-	RELEASED_PACKAGES=$< $(SOAK) tests/e2e/containers
-
-# These sites run alone. Linux may give each of their processes as much CPU time as all containers together.
+# Linux may give each process of these sites as much CPU time as all containers together.
 TEN_HOSTS := tests/e2e/deploys/test_releases.py tests/e2e/deploys/test_all_hosts_at_once.py
+CONTAINERS := tests/e2e/containers
 
-soak-ten-hosts:
-	$(SOAK) $(TEN_HOSTS)
+# The paths of each part that runs tests. A part leaves out the paths of other parts that are below its own.
+PATHS_ten-hosts := $(TEN_HOSTS)
+PATHS_busy-site := tests/e2e/busy
+PATHS_operators := tests/e2e/busy/operators
+PATHS_healthy-sites := tests/e2e/healthy_sites
+PATHS_applications := tests/e2e/healthy_sites/test_real_applications.py tests/e2e/traffic
+PATHS_departures := tests/e2e/departures tests/e2e/deploys
+PATHS_sites := tests/e2e
+PATHS_others := tests
+PATHS_updates := $(wildcard $(CONTAINERS)/test_update*.py) $(CONTAINERS)/test_visitors.py
+PATHS_swarm := $(wildcard $(CONTAINERS)/test_swarm*.py $(CONTAINERS)/test_released*.py) $(CONTAINERS)/test_soak.py
+PATHS_containers := $(CONTAINERS)
+PATHS_guarantees := $(CONTAINERS)/guarantees
+PATHS_clusters := $(CONTAINERS)/clusters $(CONTAINERS)/guarantees/test_machines.py
 
-soak-tests: .haproxy/3.0/haproxy .haproxy/3.4/haproxy
-	$(SOAK) --ignore tests/e2e/containers $(TEN_HOSTS:%=--ignore %)
+TEST_PARTS := $(foreach part,$(SOAK_PARTS),$(if $(PATHS_$(part)),$(part)))
+CONTAINER_PARTS := updates swarm containers guarantees clusters
+paths_below = $(filter $(addsuffix /%,$(1)),$(foreach part,$(TEST_PARTS),$(PATHS_$(part))))
+
+$(TEST_PARTS:%=soak-%): soak-%: $(VENV)/compiled system-peers .haproxy/3.0/haproxy .haproxy/3.4/haproxy
+	$(SOAK) $(PATHS_$*) $(addprefix --ignore ,$(call paths_below,$(PATHS_$*)))
+
+$(CONTAINER_PARTS:%=soak-%): export RELEASED_PACKAGES := build/released/dist
+$(CONTAINER_PARTS:%=soak-%): build/released/dist .peers/docker build-images package
+soak-applications: application-peers
+soak-sites soak-containers: page-peers
+soak-sites soak-others: package
 
 SHARE ?= $(shell git rev-list --count HEAD)
 # These files have tests only if Playwright is installed, so they would shift the shares between machines.
@@ -67,14 +79,17 @@ soak-share: override REQUIRE =
 soak-share: $(VENV)/compiled system-peers $(SUPPORTED_PACKAGES)  ## a hundredth of the long tests, chosen by the commit or by SHARE=NUMBER
 	$(SOAK) -n 2 --dist worksteal --share $(SHARE) $(addprefix --ignore ,$(TEN_HOSTS) $(BROWSER_TESTS))
 
-soak-properties:
+soak-random:
+	@$(MAKE) $(IN_TURN) soak-properties fuzz
+
+soak-properties: $(VENV)/compiled peers
 	HYPOTHESIS_PROFILE=soak $(PYTEST) -n 2 -m 'hypothesis and not soak' --timeout 3600
 
-soak-seeds:
+soak-seeds: $(VENV)/ready
 	$(BIN)/gossip sim swarm --seeds 0..999 --jobs 2
 	$(BIN)/gossip-lb sim swarm --seeds 0..999 --jobs 2
 
-soak-haproxy:
+soak-haproxy: $(VENV)/compiled system-peers
 	$(MAKE) haproxy-versions HAPROXY="3.0 3.2 3.4" HAPROXY_TESTS=tests
 	PATH="$$PWD/.haproxy/3.4:$$PATH" $(SOAK) --level soak,system tests/e2e/traffic/test_faults.py tests/e2e/lb/test_tcp_sessions.py
 

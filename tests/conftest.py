@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from math import ceil, inf
@@ -57,6 +58,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--share", type=int, help=f"run only this share of {SHARES}")
     parser.addoption("--isolate", action="store_true", help="give each worker its own namespaces")
     parser.addoption("--require-programs", action="store_true", help="fail a test whose program is missing")
+    parser.addoption("--list-skipped", type=Path, help="append the skipped tests to this Markdown file")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -261,7 +263,20 @@ def show(request: pytest.FixtureRequest) -> Callable[[object], None]:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if path := terminalreporter.config.getoption("--list-skipped"):
+        _list_skipped(terminalreporter.stats.get("skipped", []), path)
     for report in terminalreporter.getreports(""):  # the reports of the tests' set-up and teardown
         for name, value in getattr(report, "user_properties", ()):
             if report.when == "teardown" and name == "measurement":
                 terminalreporter.write_line(f"{report.head_line}: {value}")
+
+
+def _list_skipped(reports: list[pytest.TestReport], path: Path) -> None:
+    """Append the skipped tests to the summary of a workflow's job, whose log nobody reads after a success."""
+    counts = Counter()
+    for report in reports:
+        _, _, reason = report.longrepr
+        counts[report.fspath, reason.removeprefix("Skipped: ")] += 1
+    with path.open("a") as summary:
+        for (file, reason), count in sorted(counts.items()):
+            summary.write(f"- Not run: {count} of the tests in `{file}` ({reason})\n")

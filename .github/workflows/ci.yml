@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 2 * * 0"   # `make soak`, once a week
+    - cron: "17 2 * * 0"   # the parts of `make soak`, once a week
   workflow_dispatch:
   workflow_call:
 
@@ -17,34 +17,47 @@ jobs:
     # The tests need apt, passwordless sudo and Docker. GitHub's Ubuntu runners have all three.
     runs-on: ubuntu-24.04
     # `.ci/run` takes up to an hour on two cores, and a shared runner can be much slower.
-    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 120 || 360 }}
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           # The version number and the compatibility tests need the commits of earlier releases.
           fetch-depth: 0
           persist-credentials: false
-
-      # micromamba fetches the Python interpreter for the Debian packages, and Podman.
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
-          init-shell: none
-      - name: Put micromamba on the PATH
-        run: echo "$RUNNER_TEMP/bin" >> "$GITHUB_PATH"
-
-      # The tests fetch newer HAProxy versions and the base images from Debian's archive.
-      - name: Install Debian's archive keys
-        run: tests/tools/apt_install.sh debian-archive-keyring
-
-      # Ubuntu restricts unprivileged user namespaces, which the network tests use.
-      - name: Allow user namespaces
-        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
-
+      - uses: ./.github/actions/prepare
       - run: make check-workflows
       - run: .ci/run
 
-      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+  soak:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [ten-hosts, busy-site, operators, healthy-sites, applications, departures, sites, others,
+               updates, swarm, containers, haproxy, seeds, random]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The version number and the compatibility tests need the commits of earlier releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: tests/tools/apt_install.sh openssh-server pssh podman catatonit netavark aardvark-dns
+      # A missing program fails its tests. The job's summary lists the skipped tests, such as those that need root.
+      - run: make soak-${{ matrix.part }} REQUIRE="--require-programs --list-skipped=$GITHUB_STEP_SUMMARY"
+
+  soak-not-run:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      matrix:
+        part: [guarantees, clusters]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - name: Say that this part needs another machine
         run: |
-          tests/tools/apt_install.sh openssh-server pssh podman catatonit netavark aardvark-dns
-          make soak REQUIRE=--require-programs
+          text="make soak-${{ matrix.part }} did not run. Its Kubernetes and Nomad tests need root and cgroup v1."
+          echo "::warning::$text"
+          echo "$text" >> "$GITHUB_STEP_SUMMARY"

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 from tempfile import gettempdir
+from typing import NoReturn
 
 import pytest
 
@@ -93,6 +94,13 @@ def require(need: str, config: pytest.Config) -> None:
     """Skip the current test unless the machine meets `need`. With ``--require-programs``, fail instead."""
     if not (reason := missing(need)):
         return
-    if config.getoption("--require-programs") and need not in KERNEL_ABILITIES:
+    if need in KERNEL_ABILITIES:
+        pytest.skip(reason)
+    skip_or_fail(reason, config)
+
+
+def skip_or_fail(reason: str, config: pytest.Config) -> NoReturn:
+    """Skip the current test, whose program is missing. With ``--require-programs``, fail instead."""
+    if config.getoption("--require-programs"):
         pytest.fail(reason, pytrace=False)
     pytest.skip(reason)

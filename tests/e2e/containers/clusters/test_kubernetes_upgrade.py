@@ -7,6 +7,7 @@ from tests.e2e.containers.clusters.kubernetes import KubernetesSite, prepared_si
 from tests.e2e.containers.clusters.node import missing
 from tests.e2e.containers.engine import ROOT
 from tests.e2e.containers.rig import NEEDS_RIG
+from tests.support.abilities import skip_or_fail
 
 pytestmark = [
     pytest.mark.docker,
@@ -33,7 +34,7 @@ spec:
 @pytest.fixture
 def site(request, tmp_path):
     if reason := missing(*KubernetesSite.programs):
-        pytest.skip(reason)
+        skip_or_fail(reason, request.config)
     with prepared_site(2, request.getfixturevalue("images"), tmp_path) as made:
         yield made
 

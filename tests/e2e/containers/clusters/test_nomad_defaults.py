@@ -5,6 +5,7 @@ import pytest
 from tests.e2e.containers.clusters.node import Node, missing
 from tests.e2e.containers.clusters.nomad import NomadSite
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
+from tests.support.abilities import skip_or_fail
 
 pytestmark = [
     pytest.mark.docker,
@@ -22,7 +23,7 @@ nomad job run -var key="$(head -c 32 /dev/urandom | base64)" -var replicas=3 -va
 
 def test_job_serves_and_commands_need_no_task_name(request: pytest.FixtureRequest, tmp_path) -> None:
     if reason := missing(*NomadSite.programs):
-        pytest.skip(reason)
+        skip_or_fail(reason, request.config)
     images = request.getfixturevalue("images")
     with docker_hosts(*NomadSite.node_numbers, kind=Node) as rig:
         site = NomadSite(rig, tmp_path)

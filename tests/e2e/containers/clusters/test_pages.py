@@ -17,6 +17,7 @@ from tests.e2e.containers.engine import EngineError
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import RATE, wait_until
 from tests.e2e.https.manual import SHOP
+from tests.support.abilities import skip_or_fail
 from tests.support.load import MAX_STALL, Http, Traffic
 
 pytestmark = [
@@ -34,7 +35,7 @@ GIVES_UP = "exceeded its progress deadline|Failed due to unhealthy allocations"
 def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     kind = request.param
     if reason := missing(*kind.programs):
-        pytest.skip(reason)
+        skip_or_fail(reason, request.config)
     images = request.getfixturevalue("images")
     with docker_hosts(*kind.node_numbers, kind=Node) as rig:
         made = kind(rig, tmp_path_factory.mktemp("home"))

@@ -27,6 +27,7 @@ from tests.e2e.containers.rig import DockerHost, docker_hosts
 from tests.e2e.containers.swarm import APPLICATION, SwarmSite, wait_until
 from tests.e2e.containers.visitors import Visitor
 from tests.e2e.https.manual import SHOP, TUTORIAL, blocks
+from tests.support.abilities import skip_or_fail
 
 CONTAINERS, SWARM, PRODUCTION = "howto/containers.md", "howto/swarm.md", "../examples/production/README.md"
 PASSWORD = 'basic_auth = "ann:{{ sesame"\nbasic_auth_paths = ["/admin"]\n'
@@ -163,7 +164,7 @@ class DockerRecipe(Recipe):
     @contextmanager
     def boot(self, request: pytest.FixtureRequest) -> Iterator[None]:
         if self.programs and (reason := missing(*self.programs)):
-            pytest.skip(reason)
+            skip_or_fail(reason, request.config)
         self.images = request.getfixturevalue("images")
         self.docker_config = request.getfixturevalue("compose_v2")
         self.home = request.getfixturevalue("tmp_path_factory").mktemp("home")
