@@ -13,8 +13,8 @@ haproxy.cfg up to date. A renewed certificate takes `WriteFile` and then `Renewa
 
 If HAProxy rejects the file, haproxy.cfg and the worker stay as they are. If the reload fails, `Rollback`
 restores the last configuration that worked, unless haproxy.cfg is user-managed. In both cases the rejected
-configuration is retried with exponential backoff, which starts at a second after a timeout. A different
-configuration is tried at once.
+configuration is retried with exponential backoff, which starts at a second after a timeout or a failed
+write. A different configuration is tried at once.
 
 A round starts when the desired configuration or a certificate file changes, when a new worker appears, and
 every ``reconcile_interval``. So one loop repairs a crash, a manual edit, and a reload by another process.
@@ -535,9 +535,7 @@ class ConfigApplier:
         attempts = 1
         if self.rejected is not None and self.rejected.content == desired.content:
             attempts += self.rejected.attempts
-        is_timeout = isinstance(cause, ValidationTimeoutError | ReloadTimeoutError)
-        first_delay = TIMEOUT_RETRY_DELAY if is_timeout else self._settings.retry_delay
-        delay = Backoff(first_delay, self._settings.max_retry_delay).delay(attempts)
+        delay = _backoff_after(cause, self._settings).delay(attempts)
         rejected = RejectedConfig(desired.content, reason, attempts, trio.current_time() + delay)
         self._state = replace(self._state, rejected=rejected)
         self._report(Blocker.REJECTED, reason)
@@ -546,6 +544,15 @@ class ConfigApplier:
         extra = {"event": "lb.refused", "reason": reason, "digest": desired.config.digest}
         log.error("configuration rejected", extra={**extra, "retry_in": Seconds(delay), "attempt": attempts})
         return min(delay, self._settings.reconcile_interval)
+
+
+def _backoff_after(cause: Exception, settings: ApplierSettings) -> Backoff:
+    """Return the backoff for `cause`. A timeout or a full disk says nothing about the configuration."""
+    if isinstance(cause, ValidationTimeoutError | ReloadTimeoutError):
+        return Backoff(TIMEOUT_RETRY_DELAY, settings.max_retry_delay)
+    if isinstance(cause, RejectedError | HAProxyError):
+        return Backoff(settings.retry_delay, settings.max_retry_delay)
+    return Backoff(TIMEOUT_RETRY_DELAY, settings.reconcile_interval)
 
 
 def _check_ports(sockets: Sockets, present: bytes | None, desired: bytes) -> None:

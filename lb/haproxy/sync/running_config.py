@@ -9,7 +9,8 @@ also be *trusted*: gossip-lb has given it exactly that file, or the worker start
 written. `WorkerTrust.establish` checks that, and records a worker that has just been found trustworthy.
 
 The *recent* configurations are the last few that gossip-lb has used, newest first. A restart of gossip-lb
-forgets them, so the last known good file is searched too.
+forgets them, so the last known good file is searched too. On a full disk, no file has the worker's
+configuration. Server changes must still reach the worker, so they start from what this run remembers.
 
 A worker is *broken* if an update without a reload has failed halfway. Only a reload repairs it.
 
@@ -33,7 +34,7 @@ from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.sync.known_configs import KnownConfigs
 from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_trust import WorkerTrust
-from lb.policy.view import ServerName
+from lb.policy.view import ServerName, WorkerIdentity
 
 SHORT_DIGEST = 12
 """Characters of a digest that a message shows."""
@@ -60,7 +61,7 @@ class Mismatch(Struct, frozen=True):
 
 
 class WorkerConfig(NamedTuple):
-    """The configuration whose digest a worker reports, and whether the worker is trusted to run it.
+    """The configuration of a worker, and whether the worker is trusted to run it.
 
     An untrusted worker needs a reload. Until then, `config` is good enough to update that worker's servers.
     """
@@ -82,6 +83,7 @@ class RunningConfig:
         self.trust = WorkerTrust(file, haproxy, store)
         self._haproxy = haproxy
         self._store = store
+        self._estimates: dict[WorkerIdentity, ParsedConfig] = {}  # of the last untrusted worker only
 
     async def read_table(self, desired: ParsedConfig, backends: Collection[str] | None = None) -> ServerTable:
         """Query the worker, for a comparison with `desired` or with any recent configuration.
@@ -128,8 +130,8 @@ class RunningConfig:
 
         Only a few recent configurations are kept, and the running one must stay among them.
 
-        As in `verify`, the worker may become trusted. Return None if the worker is broken, or if no known
-        configuration has its digest. A file that gossip-lb has never written to has no digest, so its first
+        As in `verify`, the worker may become trusted. Return None if the worker is broken, or if nothing
+        is known about its configuration. A file that gossip-lb has never written to has no digest, so its first
         change needs a reload.
         """
         if self.trust.is_broken(table.worker):
@@ -139,11 +141,26 @@ class RunningConfig:
             if await self.trust.establish(config.content, table.worker):
                 self.known.remember(config)
                 return WorkerConfig(config, is_trusted=True)
-        if not matches:
-            return None
-        # The worker may run an edited copy of any match, so the most recent match is only an estimate.
-        self.known.remember(matches[0])
-        return WorkerConfig(matches[0], is_trusted=False)
+        estimate = await self._estimate(table.worker, matches)
+        return None if estimate is None else WorkerConfig(estimate, is_trusted=False)
+
+    def note_update(self, worker: WorkerIdentity, reached: WorkerConfig) -> None:
+        """Remember the configuration to which Runtime API commands have brought `worker`."""
+        if reached.is_trusted:
+            self.known.remember(reached.config)
+        else:
+            self._estimates = {worker: reached.config}
+
+    async def _estimate(self, worker: WorkerIdentity, matches: list[ParsedConfig]) -> ParsedConfig | None:
+        """Return the configuration that is most like that of an untrusted `worker`, or None."""
+        if matches:  # the worker may run an edited copy of any match
+            self.known.remember(matches[0])
+            return self._estimates.get(worker, matches[0])
+        if worker in self._estimates:
+            return self._estimates[worker]
+        # The previous run has changed the servers of this worker, but could not save the result.
+        is_recorded = worker == (await self._store.read()).worker
+        return await self.known.read_good_file() if is_recorded else None
 
     async def _find_by_digest(self, table: ServerTable) -> list[ParsedConfig]:
         """Return all configurations with the worker's digest. An edited copy shares its original's digest."""

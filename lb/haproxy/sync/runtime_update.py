@@ -1,13 +1,24 @@
 """Adds, moves and removes the worker's servers through the Runtime API, so that no reload is needed.
 
-gossip-lb may crash after any step, so the steps have this order:
+`RuntimeUpdater.plan` chooses the *target* of an update. The target is the desired configuration, if only its
+servers differ from the running configuration. Otherwise a reload is needed, which may have to wait. The
+target is then the running configuration with the desired servers, so that those servers need not wait.
 
-1. Record the new configuration, and the servers that are about to change.
-2. Send the commands.
-3. Make the worker report the new digest.
+`RuntimeUpdater.perform` takes the worker to the target. gossip-lb may crash at any point:
 
-If a command fails, the worker is no longer trusted, and a reload of the same configuration repairs it. After
-a timeout, the update is continued later, as after a crash.
+=============  ==================================================  ======================================
+Step           What it does                                        What the next run does after a crash
+=============  ==================================================  ======================================
+1. Prepare     Records the target, and the servers that change.    It plans the update again.
+2. Change      Sends the commands, and verifies their result.      It sends the remaining commands.
+3. Commit      Makes the worker report the target's digest.        It has nothing left to do.
+=============  ==================================================  ======================================
+
+After a timeout, the update is continued later, as after a crash. If a command fails, the worker is *broken*,
+and a reload repairs it.
+
+An *untrusted* worker may run an edited file (see `lb.haproxy.sync.worker_trust`). It gets the server commands
+too. But it keeps its digest, because it needs a reload in any case.
 """
 
 import logging
@@ -27,7 +38,7 @@ from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import ParsedConfig, ServerLine
 from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync.admin_states import AdminStates
-from lb.haproxy.sync.running_config import RunningConfig
+from lb.haproxy.sync.running_config import RunningConfig, WorkerConfig
 from lb.haproxy.sync.runtime_or_reload import find_change, with_servers_of
 from lb.policy.view import ServerName, WorkerIdentity
 from lb.system.offload import offload
@@ -43,13 +54,13 @@ class Mode(StrEnum):
 
 
 class ServerUpdate(Struct, frozen=True):
-    """The commands that bring one worker as close to the desired configuration as commands can."""
+    """The commands that bring one worker to the target `config`."""
 
     worker: WorkerIdentity
     change: ServerChange
-    config: ParsedConfig  # the desired configuration, or else the running one with the desired servers
+    config: ParsedConfig
     is_done: bool  # the worker has nothing to change
-    is_trusted: bool  # otherwise only its servers are known, and it needs a reload in any case
+    is_trusted: bool
 
 
 class RuntimeUpdater:
@@ -63,17 +74,18 @@ class RuntimeUpdater:
 
     async def plan(self, desired: ParsedConfig, table: ServerTable) -> ServerUpdate | None:
         """Return the update that brings the worker closest to `desired`, or None if commands cannot help."""
-        identified = await self._running.track_config(table)
-        if identified is None:
+        running = await self._running.track_config(table)
+        if running is None:
             return None
-        running, is_trusted = identified
-        lines = (
-            (name, running.servers.get(name) or self._kept.get(name))
-            for name in self._admin_states.wanted.kept
-        )
-        self._kept = {name: line for name, line in lines if line is not None}
+        self._remember_kept_lines(running.config)
         size = max(len(desired.servers), len(table.addresses))
-        return await offload(size, _closest_update, desired, table, running, is_trusted, self._kept)
+        return await offload(size, _closest_update, desired, table, running, self._kept)
+
+    def _remember_kept_lines(self, running: ParsedConfig) -> None:
+        """Keep the lines of removed servers that stay in the worker, because such a server may return."""
+        names = self._admin_states.wanted.kept
+        lines = {name: running.servers.get(name) or self._kept.get(name) for name in names}
+        self._kept = {name: line for name, line in lines.items() if line is not None}
 
     async def perform(self, update: ServerUpdate) -> bool:
         """Send the commands of `update`, and return whether they worked.
@@ -84,15 +96,10 @@ class RuntimeUpdater:
             TimedOutError: the worker is slow, and may have executed some of the commands.
         """
         try:
+            # A shutdown waits for the update, so that HAProxy is not left with half of a change.
             with trio.CancelScope(shield=True):
                 async with self._admin_states.lock:
-                    # A returning server may have been deleted since the plan was made. It then has to be
-                    # added.
-                    backends = {name.backend for name in update.change.servers}
-                    backends |= await self._admin_states.affected_backends()
-                    table = await self._running.read_table(update.config, backends)
-                    update = await self.plan(update.config, table) or update
-                    await self._send(update, table)
+                    await self._perform_locked(update)
                 await self._admin_states.delete_removed()
         except TimedOutError:
             raise
@@ -102,45 +109,73 @@ class RuntimeUpdater:
             return False
         return True
 
-    async def _send(self, update: ServerUpdate, table: ServerTable) -> None:
-        states, runtime = self._admin_states, self._haproxy.runtime
+    async def _perform_locked(self, planned: ServerUpdate) -> None:
+        # The plan was made without the lock. A returning server may have been deleted since, and then has to
+        # be added. So the plan is made again. If that fails, the commands of the first plan show the problem.
+        backends = await self._admin_states.affected_backends(planned.change.servers)
+        table = await self._running.read_table(planned.config, backends)
+        update = await self.plan(planned.config, table) or planned
+
+        table = await self._prepare(update, table)
+        await self._change_servers(update, table)
+        await self._commit(update)
+
+    async def _prepare(self, update: ServerUpdate, table: ServerTable) -> ServerTable:
+        """Bring the records and the admin states up to date. Return the worker's servers after that."""
         if not update.is_trusted:
-            await states.cancel_removals(update.config)  # the plan counts these servers as present
-        if await states.reconcile_locked(table):  # learns the states that an operator has just set
-            table = await runtime.table(())
-        initial = await states.initial_states()
-        added = (replace(s, state=initial.get(s.address.name, AdminState.READY)) for s in update.change.added)
-        change = replace(update.change, added=tuple(added))
+            await self._admin_states.cancel_removals(update.config)  # the plan counts these as present
+        # An operator may just have set a state, which must be learned before its server changes.
+        if await self._admin_states.reconcile_locked(table):
+            table = await self._read_changed_backends()
         if update.is_trusted:
             await self._running.trust.begin_update(update.config.content)
-        async with states.changing_servers(change, table):
-            await runtime.change_servers(change, table)
-        removed = await self._running.retired_servers()
-        if difference := await self._haproxy.describe_server_mismatch(update.config, (), removed):
+        return table
+
+    async def _change_servers(self, update: ServerUpdate, before: ServerTable) -> None:
+        """Send the server commands. Raise `HAProxyError` unless the worker then has the target's servers."""
+        states = await self._admin_states.initial_states()
+        added = tuple(
+            replace(server, state=states.get(server.address.name, AdminState.READY))
+            for server in update.change.added
+        )
+        change = replace(update.change, added=added)
+        async with self._admin_states.changing_servers(change, before):
+            await self._haproxy.runtime.change_servers(change, before)
+
+        may_remain = await self._running.retired_servers()
+        if not update.is_trusted:
+            may_remain |= before.addresses.keys()  # it may have servers that no known configuration lists
+        if difference := await self._haproxy.describe_server_mismatch(update.config, (), may_remain):
             raise HAProxyError(f"its servers are not those of the file: {difference}")
-        await states.reconcile_locked(await runtime.table(()))
+        await self._admin_states.reconcile_locked(await self._read_changed_backends())
+
+    async def _commit(self, update: ServerUpdate) -> None:
         if update.is_trusted:
             await self._running.trust.finish_update(update.config)
-            await states.cancel_removals(update.config)  # a kept server must not wait for haproxy.cfg
+            await self._admin_states.cancel_removals(update.config)  # a returned server is in the target
+        self._running.note_update(update.worker, WorkerConfig(update.config, update.is_trusted))
+
+    async def _read_changed_backends(self) -> ServerTable:
+        """Return the worker's servers. Only the backends that commands have changed are read again."""
+        return await self._haproxy.runtime.table(backends=())
 
 
 def _closest_update(
-    desired: ParsedConfig,
-    table: ServerTable,
-    running: ParsedConfig,
-    is_trusted: bool,
-    kept: Mapping[ServerName, ServerLine],
+    desired: ParsedConfig, table: ServerTable, worker: WorkerConfig, kept: Mapping[ServerName, ServerLine]
 ) -> ServerUpdate | None:
+    """Return the update to the first of the targets that commands can reach, or None."""
+    running, is_trusted = worker
     try:
-        for config in _targets(desired, running, table.version):
+        for target in _targets(desired, running, table.version):
             change = find_change(
-                running, config, table.addresses, table.version, is_certain=is_trusted, kept=kept
+                running, target, table.addresses, table.version, is_certain=is_trusted, kept=kept
             )
-            if change is not None:
-                # Even without a change of servers, a trusted worker must get the new digest.
-                needs_digest = is_trusted and not _is_same(config, running, is_desired=config is desired)
-                is_done = change == ServerChange() and not needs_digest
-                return ServerUpdate(table.worker, change, config, is_done, is_trusted)
+            if change is None:
+                continue
+            # Even without a change of servers, a trusted worker must get the new digest.
+            needs_digest = is_trusted and not _is_same(target, running, is_desired=target is desired)
+            is_done = change == ServerChange() and not needs_digest
+            return ServerUpdate(table.worker, change, target, is_done, is_trusted)
     except ConfigError:
         pass  # a managed block is damaged, which a reload repairs
     return None
@@ -154,6 +189,6 @@ def _is_same(config: ParsedConfig, running: ParsedConfig, *, is_desired: bool) -
 
 
 def _targets(desired: ParsedConfig, running: ParsedConfig, version: Version) -> Iterator[ParsedConfig]:
-    """Yield the configurations that commands may reach, best first. The second one is slow to build."""
+    """Yield the possible targets, best first. The second target is slow to build."""
     yield desired
     yield with_servers_of(desired, running, version)
