@@ -11,6 +11,7 @@ from lb.haproxy.config.parser import sections, unquoted
 from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
+from lb.haproxy.render.own_servers import own_server_notes
 from lb.haproxy.render.renderer import ConfigRenderer
 from lb.policy.plan import Plan
 
@@ -125,12 +126,7 @@ def _backend_notes(renderer: ManagedBlockRenderer, name: str) -> Iterator[str]:
     if state_line := renderer.proxies[name].find(STATE_KEYWORDS[0]):
         tokens = " ".join(state_line.words)
         yield f"{state_line.location}: '{tokens}' is overridden: gossip-lb saves this backend's states"
-    for line in renderer.proxies[name].section.lines:
-        if line.words[0] == "server":
-            yield (
-                f"line {line.number}: '{' '.join(line.words[:3])}' stays even when that server leaves: "
-                "remove the line if a member announces the address"
-            )
+    yield from own_server_notes(renderer.proxies[name])
 
 
 def _reload_notes(file: UserConfig) -> Iterator[str]:

@@ -131,8 +131,8 @@ class RunningConfig:
         Only a few recent configurations are kept, and the running one must stay among them.
 
         As in `verify`, the worker may become trusted. Return None if the worker is broken, or if nothing
-        is known about its configuration. A file that gossip-lb has never written to has no digest, so its first
-        change needs a reload.
+        is known about its configuration. A file that gossip-lb has never written to has no digest, so its
+        first change needs a reload.
         """
         if self.trust.is_broken(table.worker):
             return None

@@ -13,6 +13,7 @@ from gossip.ipc.reload_bodies import ReloadResult
 from lb.daemon.daemon import Daemon, open_daemon
 from lb.daemon.reloads import SettingsSource
 from lb.daemon.startup import open_site
+from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.config.parsed_config import parse_config
@@ -140,3 +141,24 @@ async def balancing(site: HAProxySite, **more: object) -> AsyncIterator[Balanced
         finally:
             with trio.CancelScope(shield=True):
                 await daemon.end(EXIT_LEFT)
+
+
+@asynccontextmanager
+async def under_load(site):
+    """Send requests meanwhile, none of which may fail."""
+    load = Load(LoadTarget(HOST, site.port, "POST"))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(load.run_client, keep_alive=True, think=lambda: 0.01))
+        yield
+        load.stop()
+    assert load.tally.answered > 0
+    assert load.tally.failures == {}
+
+
+async def is_served_by(site, name):
+    """Return whether the `WebServer` called `name` responds to the next request."""
+    connection = ClientConnection(LoadTarget(HOST, site.port))
+    with closing(connection), suppress(OSError):
+        _, server, _ = await connection.get(closes=True)
+        return server == name
+    return False

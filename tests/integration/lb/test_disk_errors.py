@@ -3,7 +3,7 @@
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -11,10 +11,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from lb.demo.load import Load, LoadTarget
 from lb.demo.web import WebServer
 from lb.state_files.directory import Directory, SwapError
-from tests.integration.lb.run_harness import balancing, lb_config, prepare
+from tests.integration.lb.run_harness import balancing, is_served_by, lb_config, prepare, under_load
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HOST, HAProxySite, end_haproxy, web_servers
 from tests.support.waiting import Retry, eventually_async
@@ -94,7 +93,7 @@ class Hosts:
         application = WebServer(name)
         port = await self.nursery.start(application.run, HOST, 0)
         self.running[name] = await self.scene.join_server(name, port), application
-        await eventually_async(partial(self.serves, name))
+        await eventually_async(partial(is_served_by, self.scene.site, name))
 
     async def replace(self, old, new):
         await self.add(new)
@@ -103,25 +102,8 @@ class Hosts:
         await eventually_async(partial(self.has_removed, old))
         application.stop()
 
-    async def serves(self, name):
-        with suppress(OSError):
-            return f"x-served-by: {name}\r" in (await get(self.scene.site)).lower()
-        return False
-
     async def has_removed(self, name):
         return all(each.server != name for each in (await self.scene.haproxy.runtime.table()).addresses)
-
-
-@asynccontextmanager
-async def under_load(site):
-    """Send requests meanwhile, none of which may fail."""
-    load = Load(LoadTarget(HOST, site.port, "POST"))
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(partial(load.run_client, keep_alive=True, think=lambda: 0.01))
-        yield
-        load.stop()
-    assert load.tally.answered > 0
-    assert load.tally.failures == {}
 
 
 async def is_answered(site: HAProxySite) -> bool:

@@ -111,3 +111,53 @@ def test_idle_connections_must_not_outlive_a_stick_table_that_survives_reloads()
     assert note(with_peers, "option idle-close-on-response").startswith("frontend www: after a reload")
     assert not note(with_peers, "no option idle-close-on-response")
     assert not note(sticky, "option idle-close-on-response")
+
+
+def server_advice(*lines: str) -> list[str]:
+    """Return the notes about options and sessions for a backend that has `lines` from its line 16."""
+    found = advice(ORDINARY.replace("    balance roundrobin", "\n".join(f"    {line}" for line in lines)))
+    return [note.removeprefix("backend nodes: ") for note in found if "server line" in note]
+
+
+A, B = "server a 10.0.0.1:443", "server b 10.0.0.2:443"
+
+
+@pytest.mark.parametrize(
+    ("lines", "options"),
+    [
+        ((f"{A} check ssl verify none id 1", f"{B} verify none ssl id 2 check"), "ssl verify none"),
+        ((f"{A} send-proxy weight 50", "server sorry 127.0.0.1:81 backup"), "send-proxy weight 50"),
+        (("default-server ssl inter 2s", f"{A} ssl inter 5s resolvers dns"), "inter 5s"),
+        ((f"{A} check port 81", f"{B} check port 81 disabled"), "port 81"),
+    ],
+)
+def test_options_of_all_own_servers_are_printed_as_a_default_server_line(lines, options):
+    advised = f"add 'default-server {options}' below line 17"
+    assert server_advice(*lines) == [f"new servers will lack the options of your server lines: {advised}"]
+    assert server_advice(*lines, f"default-server {options}") == []
+
+
+def test_options_in_which_own_servers_differ_are_named():
+    shared, differing = server_advice(f"{A} ssl maxconn 5", f"{B} ssl maxconn 9 send-proxy")
+    assert "'default-server ssl'" in shared
+    assert differing.startswith("your server lines differ in maxconn, send-proxy: ")
+
+
+@pytest.mark.parametrize(
+    ("lines", "reason"),
+    [
+        (("cookie SRV insert", f"{A} cookie s1", B), "a member's cookie value is its node name"),
+        (("balance source", A), "the hash depends"),
+        (("stick on src", A), "the stick table"),
+    ],
+)
+def test_check_warns_if_sessions_will_move(lines, reason):
+    [note] = server_advice(*lines)
+    assert note.startswith(f"removing a server line can move its sessions, because {reason}")
+
+
+@pytest.mark.parametrize(
+    "lines", [(f"{A} check", B), ("balance source",), ("cookie SRV insert dynamic", A), (f"{A} cookie s1",)]
+)
+def test_plain_server_lines_get_no_note_about_options_or_sessions(lines):
+    assert server_advice(*lines) == []

@@ -243,3 +243,20 @@ def test_new_server_is_added_without_its_cookie_if_the_runtime_api_rejects_cooki
 @pytest.mark.parametrize("options", ["maxconn 9 weight 6", "weight 6 maxconn 9"])
 def test_another_option_that_changes_with_the_weight_needs_a_reload(options):
     assert find_change(file("a 10.0.0.1:80 weight 5"), file(f"a 10.0.0.1:80 {options}")) is None
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        ("server mine 10.0.0.77:80 ssl", "default-server ssl", {"mine"}),
+        ("server mine 10.0.0.77:80", "", {"a", "mine"}),
+        ("", "default-server ssl", {"a"}),
+    ],
+    ids=["options move", "the options stay", "no own server"],
+)
+def test_new_servers_wait_for_the_reload_only_while_options_move_to_default_server(before, after, expected):
+    running, wanted = (
+        ORDINARY.replace("    balance", f"    {line}\n    balance") for line in (before, after)
+    )
+    content = with_servers_of(rendered(wanted, "a").encode(), rendered(running).encode())
+    assert {place.name.server for place in configured_servers(content)} == expected
