@@ -9,16 +9,16 @@ from gossip.cli.simulator.command import sim_commands
 from gossip.cli.simulator.converge import converge_command
 
 if TYPE_CHECKING:
-    from gossip.sim.experiment import Experiment
+    from gossip.sim.experiment import Experiments
 
 
-def _experiment() -> "type[Experiment]":
-    from gossip.sim.experiment import Experiment
+def _experiments() -> "Experiments":
+    from gossip.sim.experiment import EXPERIMENTS
 
-    return Experiment
+    return EXPERIMENTS
 
 
 sim = sim_commands(group=SerfGroup, command=SerfCommand)
 sim.add_command(replay_recording)
-sim.add_command(converge_command(_experiment, "Simulate how long a change takes to reach all members."))
+sim.add_command(converge_command(_experiments, "Simulate how long a change takes to reach all members."))
 document_sim(sim, {"replay-recording": "Replay an agent's recording and compare the result"})

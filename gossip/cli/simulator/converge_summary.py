@@ -11,6 +11,9 @@ from typing import NamedTuple
 from gossip.cli.output import columns
 from gossip.sim.experiment import Event, Sample, Setup
 
+OURS, SERF_MODEL = "gossip", "Serf model"
+MODEL_NOTE = f"{SERF_MODEL}: our simulation of Serf's behaviour, not a measurement of Serf."
+
 
 class Summary(NamedTuple):
     """All samples of one event at one cluster size. The field names are the JSON keys."""
@@ -57,10 +60,17 @@ def caption(setup: Setup, runs: int) -> str:
     return f"Simulated: profile {setup.profile}, {network}, seed {setup.seed}, runs per size: {runs}"
 
 
-def table(summaries: Sequence[Summary]) -> str:
-    """Return a table with a legend. `summaries` must not be empty."""
+def table(summaries: Sequence[Summary], baseline: Sequence[Summary] = ()) -> str:
+    """Return a table with a legend. `summaries` must not be empty.
+
+    `baseline` is empty, or has the Serf model's result for each of `summaries`.
+    """
     rows = [_cells(each) for each in summaries]
     legend = "half, all: median time until that many members know. UDP: sent per member. Counts are totals."
+    if baseline:
+        pairs = zip(rows, map(_cells, baseline), strict=True)
+        rows = [row for ours, serf in pairs for row in ({"agent": OURS} | ours, {"agent": SERF_MODEL} | serf)]
+        legend += f"\n{MODEL_NOTE}"
     return columns([list(rows[0]), *(list(row.values()) for row in rows)]) + f"\n\n{legend}"
 
 

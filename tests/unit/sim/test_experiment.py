@@ -3,8 +3,9 @@
 import pytest
 
 from gossip.serf.effects import MemberUpdated
-from gossip.sim.experiment import Event, Experiment, Setup
+from gossip.sim.experiment import Event, Experiment, SerfExperiment, Setup
 from gossip.sim.observer import Observer
+from gossip.swim.config import SwimConfig
 from gossip.wire.messages import USER
 
 IP_AND_UDP_HEADERS = 28
@@ -45,3 +46,13 @@ def test_traffic_counts_each_datagram_with_its_headers():
         sender, lambda node, _: node.swim.send_user(receiver.address, bytes(99)), "sends"
     )
     assert sender.bytes_sent == IP_AND_UDP_HEADERS + len(USER) + 99
+
+
+def test_serf_model_has_none_of_our_additions():
+    assert SerfExperiment(Setup(), 2, 0).cluster.config.swim == SwimConfig(memberlist_gossip=True)
+
+
+def test_serf_model_keeps_the_timing_of_its_profile():
+    swim = SerfExperiment(Setup(profile="wan"), 2, 0).cluster.config.swim
+    assert (swim.probe_interval, swim.gossip_nodes, swim.suspicion_mult) == (5.0, 4, 6)
+    assert (swim.fast_gossip_rate, swim.verifiers, swim.memberlist_gossip) == (0, 0, True)

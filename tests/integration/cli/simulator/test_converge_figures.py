@@ -1,5 +1,6 @@
 """Each figure of ``sim converge`` has a known value, for samples in which all figures differ."""
 
+from math import inf
 from xml.etree.ElementTree import fromstring
 
 import pytest
@@ -18,6 +19,7 @@ SAMPLES = [
         Sample(event, half=0.5, all=2.0, false_failures=0, traffic=301.4, swap=4.0, swaps=1),
     )
 ]
+SLOWER = [each._replace(all=2 * each.all, swap=4 * each.swap) for each in SAMPLES]
 
 
 def test_json_has_medians_maxima_and_totals():
@@ -44,6 +46,16 @@ def test_table_has_each_figure_under_its_title():
     ]
 
 
+def test_table_has_the_serf_model_below_each_of_our_rows():
+    lines = table([*summarise(8, SAMPLES)], [*summarise(8, SLOWER)]).splitlines()
+    assert lines[:4] == [
+        "agent       members  event   half    all    worst  swap  swaps  timed out  false failures  UDP B/s",
+        "gossip      8        join    400 ms  1.5 s  4 s    3 s   12     0 of 4     7               251",
+        "Serf model  8        join    400 ms  3 s    8 s    12 s  12     0 of 4     7               251",
+        "gossip      8        tags    400 ms  1.5 s  4 s    3 s   12     0 of 4     7               251",
+    ]
+
+
 def test_caption_has_percent_and_milliseconds():
     setup = Setup("wan", loss=0.05, latency=0.02, seed=7)
     assert caption(setup, 3) == "Simulated: profile wan, loss 5%, latency 20 ms, seed 7, runs per size: 3"
@@ -65,3 +77,28 @@ def test_points_of_the_plot_match_its_axes():
     assert [float(point.get("cx")) for point in points] == [0, WIDTH / 2, WIDTH] * 4
     seconds = [4 - 4 * float(point.get("cy")) / HEIGHT for point in points[::3]]
     assert seconds == pytest.approx([4.0, 0.4, 1.5, 3.0])
+
+
+def comparison(serf_samples):
+    """Return the cells of a plot with the Serf model: the panels, and then the legend."""
+    return fromstring(plot("", [*summarise(8, SAMPLES)], [*summarise(8, serf_samples)])).findall("{*}g")
+
+
+def test_serf_model_has_squares_on_an_axis_that_covers_them():
+    panel = comparison(SLOWER)[0]
+    assert panel.findall("{*}text[@text-anchor='end']")[-1].text == "12 s"
+    centres = [float(each.get("y")) + float(each.get("height")) / 2 for each in panel.findall("{*}rect")]
+    assert [12 - 12 * y / HEIGHT for y in centres] == pytest.approx([3.0, 12.0])
+
+
+def test_lines_of_a_comparison_differ_without_their_colours():
+    lines = comparison(SLOWER)[-1].findall("{*}path")
+    shapes = {(line.get("stroke-dasharray"), line.get("stroke-width")) for line in lines}
+    assert len(shapes) == len(lines) == 6
+
+
+def test_plot_shows_the_timeouts_of_the_serf_model_apart_from_ours():
+    panel, *_, legend = comparison([each._replace(all=inf) for each in SAMPLES])
+    assert [text.text for text in panel.findall("{*}text") if "/" in text.text] == ["(4/4)"]
+    notes = [text.text for text in legend.findall("{*}text") if "timed out" in text.text]
+    assert notes == ["(n/m): Serf model, n of m timed out"]
