@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.config.parser import Line, server_options
 from lb.haproxy.config.proxy import Proxy
-from lb.haproxy.render.traits import affinity_of
 from lb.policy.traffic.inputs import Affinity
 
 _INDIVIDUAL = ("addr", "backup", "cookie", "disabled", "enabled", "guid", "id", "redir", "track")
