@@ -3,13 +3,15 @@
 A renewal changes haproxy.cfg, because that file then names a new crt-list. The caller has already swapped
 haproxy.cfg, so a restart of HAProxy serves the new certificates.
 
-Two records describe the worker. `WorkerTrust` stores its configuration, and `CertificateFiles` stores the
-digest of its certificate files. gossip-lb may crash at any time, so a renewal has these steps:
+Two records on disk describe the worker: `WorkerTrust` has its configuration, and `CertificateFiles` has the
+digest of its certificate files. gossip-lb may crash after any step, so both records keep the old value until
+the worker has every new certificate:
 
-1. Add the new value to each record, and keep the old value. After a crash, two digests in `CertificateFiles`
-   mark an interrupted renewal. Two configurations in `WorkerTrust` only mean that the worker may run either.
-2. Replace the certificates. If an earlier renewal was interrupted, replace the unchanged ones too.
-3. Make the worker report the new configuration, and store only the new value in each record.
+    step                         worker reports   WorkerTrust   CertificateFiles   after a crash
+    1. add the new values        old              old, new      old, new           all are replaced again
+    2. replace the certificates  old              old, new      old, new           all are replaced again
+    3. send the new digest       new              new           old, new           the renewal counts as done
+    4. record the new files      new              new           new
 """
 
 import logging
@@ -33,12 +35,10 @@ from lb.policy.view import WorkerIdentity
 log = logging.getLogger("lb")
 
 FindRenewal = Callable[[bytes, bytes, bool], list[Replacement] | None]
-"""Takes the running configuration, the desired one, and whether the worker's certificates are known.
+"""`lb.certificates.service` provides this function, because it owns the certificates.
 
-After an interrupted renewal, the worker's certificates are unknown, so all of them must be replaced.
-
-Returns the certificates to replace, or None if only a reload can apply the change. `lb.certificates.service`
-provides this function, because it owns the certificates.
+It takes the running configuration, the desired one, and whether the worker's certificates are known. It
+returns the certificates to replace (all, if they are unknown), or None if only a reload can apply the change.
 """
 
 
@@ -88,11 +88,10 @@ class Renewer:
         new_files_digest = await self._files.digest(desired.content)
         if new_files_digest is None:
             return None  # `desired` has no certificates
-        # After an interrupted renewal, `loaded.digest` is still the digest from before that renewal.
         loaded = await self._files.loaded_with(worker, previous.content)
         if loaded is None:
             return None  # an operator has changed a certificate file since the worker loaded it
-        # An interrupted renewal may have replaced any certificate.
+        # An interrupted renewal may have replaced any certificate. `loaded.digest` is still the old digest.
         are_certificates_known = not loaded.is_mid_renewal
         replacements = await trio.to_thread.run_sync(
             self._find, previous.content, desired.content, are_certificates_known
@@ -110,30 +109,27 @@ class Renewer:
 
     async def perform(self, renewal: Renewal) -> bool:
         """Carry out `renewal`, and return whether that worked. If not, the worker needs a reload."""
-        await self._begin(renewal)
+        # Step 1. A crash between these writes is harmless, because no certificate has been replaced yet.
+        await self._running.trust.begin_renewal(renewal.previous.content, renewal.desired.content)
+        await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
         try:
-            await replace_certificates(self._haproxy.sockets.admin, renewal.replacements)
-            await self._commit(renewal)
+            await replace_certificates(self._haproxy.sockets.admin, renewal.replacements)  # step 2
+            await self._send_digest(renewal.desired)  # step 3
         except HAProxyError as error:
             self._failed_worker = renewal.worker
             log.warning("cannot replace certificates by commands: reloading", extra={"reason": str(error)})
             return False
+        await self._files.record(renewal.worker, renewal.new_files_digest)  # step 4
         return True
 
-    async def _begin(self, renewal: Renewal) -> None:
-        """Store the old value and the new value in each record."""
-        # A crash between these writes is harmless, because no certificate has been replaced yet.
-        await self._running.trust.begin_renewal(renewal.previous.content, renewal.desired.content)
-        await self._files.begin_renewal(renewal.worker, renewal.old_files_digest, renewal.new_files_digest)
+    async def _send_digest(self, desired: ParsedConfig) -> None:
+        """Make the worker report `desired`. A timeout is no failure, because the certificates are in use.
 
-    async def _commit(self, renewal: Renewal) -> None:
-        """Make the worker report the new configuration, and store only the new value in each record."""
-        # `finish_update` sends the new configuration's digest to the worker, and then writes its record.
-        # After a timeout, that record keeps both configurations, and either outcome is safe:
-        # - A slow worker runs the command later. The next update or reload overwrites the record.
-        # - A worker that never runs the command still reports the old configuration. The next `plan` then
-        #   finds that the old certificate files are not the recorded files, and so HAProxy is reloaded.
+        `WorkerTrust` then keeps both configurations, and either outcome is safe:
+
+        - A slow worker runs the command later. The next update or reload overwrites the record.
+        - A worker that never runs it still reports the old configuration. The next `plan` finds that the
+          files of that configuration are not the recorded files, and so HAProxy is reloaded.
+        """
         with suppress(TimedOutError):
-            await self._running.trust.finish_update(renewal.desired)
-        # The record of the certificates needs no command, because the worker has the new certificates.
-        await self._files.record(renewal.worker, renewal.new_files_digest)
+            await self._running.trust.finish_update(desired)
