@@ -1,7 +1,7 @@
 """Generates inputs for both renderers, and describes everything that follows from an input.
 
 An input is plain JSON, so that the code of another commit can render it too. For the same reason, this module
-imports only names that release 0.11.0 has.
+imports each name from a module that has it in release 0.11.0 too, even if another module defines it.
 """
 
 import re
@@ -12,15 +12,18 @@ import msgspec
 
 from gossip.errors import ConfigError
 from lb.daemon.traffic import read_rules
+from lb.haproxy.api.old_workers import legacy_commands, map_entries, routing_facts
 from lb.haproxy.balancer import read_traits
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.files.config_file import loads_script, with_installed_script
 from lb.haproxy.render.lint import advise, waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.takeover.import_settings import import_settings
 from lb.policy.plan import PlanConfig, Registration, make_plan
+from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic
 
 TEMPLATES = Path(__file__).parents[1] / "compat/files"
 BACKENDS = ("web", "api")
@@ -114,11 +117,29 @@ TEMPLATE_EDITS = (
     ("in backend.rules", "in backend.rules[:1]"),
 )
 """What operators change with ``gossip-lb template | sed``."""
+SERVER_STATES = {
+    "up": {"traffic": Traffic.ACTIVE},
+    "heavy": {"traffic": Traffic.ACTIVE, "weight": 3},
+    "moved": {"traffic": Traffic.ACTIVE, "address": "10.0.0.9:80"},
+    "crashed": {"traffic": Traffic.DOWN, "check": Check(CheckState.REFUSED)},
+    "drained": {"traffic": Traffic.DRAINED},
+    "disabled": {"traffic": Traffic.MAINTENANCE},
+    "backup": {"traffic": Traffic.STANDBY, "is_backup": True},
+}
+SERVER_NAMES = ("web/a", "web/b", "web/c", "own:backend/a")
 
 
 def generate(seed):
     """Return the input with the number `seed`."""
     random = Random(seed)
+    return _file_input(random) | {"workers": [_worker(random), _worker(random)]}
+
+
+def _worker(random):
+    return {name: random.choice(("up", "up", *SERVER_STATES)) for name in _some(random, SERVER_NAMES, 0.8)}
+
+
+def _file_input(random):
     settings = _settings(random)
     if random.random() < 0.4:
         return {"settings": settings, **_user_files(random)}
@@ -228,4 +249,18 @@ def describe(given):
     for name, rules in read_rules(running, dict.fromkeys((*BACKENDS, "missing"), True)).items():
         facts.append(read_traits(running, name))
         facts.append((rules.affinity, rules.has_own_fallback, rules.may_close_streams))
+    facts += (loads_script(content), with_installed_script(content) == content)
+    facts += _old_worker_facts(*map(_servers, given["workers"]))
     return "\n".join((content.decode(), *map(str, facts)))
+
+
+def _servers(worker):
+    return {
+        ServerName(*name.split("/")): ServerView(cookie=name[-1].upper(), **SERVER_STATES[state])
+        for name, state in worker.items()
+    }
+
+
+def _old_worker_facts(old, current):
+    entries = sorted(map_entries(old, current))  # the order of some entries depends on Python's hash seed
+    return [*entries, *legacy_commands(old, current), *map(routing_facts, current.values())]

@@ -59,21 +59,18 @@ def parse_table(table: str) -> dict[ServerAddress, Fields]:
 
 
 def parse_rows(lines: Iterable[str]) -> Iterator[tuple[ServerAddress, Fields]]:
-    """Parse lines of ``show servers state``, except those of the backup servers for waiting requests."""
-    return (row for row in map(parse_fields, lines) if row[0].name.server != WAIT_NAME)
-
-
-def parse_fields(line: str) -> tuple[ServerAddress, Fields]:
-    """Parse one line of ``show servers state``. Format version 1 fixes the positions of the columns.
+    """Parse lines of ``show servers state``, except those of the backup servers for waiting requests.
 
     Raises:
-        HAProxyError: the line is invalid.
+        HAProxyError: a line is invalid.
     """
-    fields = dict(zip(COLUMNS, line.split(" "), strict=False))
-    if not all(_NUMBER.fullmatch(fields.get(column, "")) for column in _NUMERIC_COLUMNS):
-        raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}")
-    name = ServerName(fields["be_name"], fields["srv_name"])
-    return ServerAddress(name, canonical_host(fields["srv_addr"]), int(fields["srv_port"])), fields
+    for line in lines:
+        fields = dict(zip(COLUMNS, line.split(" "), strict=False))  # format version 1 fixes the positions
+        if not all(_NUMBER.fullmatch(fields.get(column, "")) for column in _NUMERIC_COLUMNS):
+            raise HAProxyError(f"haproxy's server state table has an invalid line: {line!r}")
+        name = ServerName(fields["be_name"], fields["srv_name"])
+        if name.server != WAIT_NAME:
+            yield ServerAddress(name, canonical_host(fields["srv_addr"]), int(fields["srv_port"])), fields
 
 
 def has_check(fields: Fields) -> bool:

@@ -128,30 +128,23 @@ class ManagedBlockRenderer:
         """
         point, lines = self._global
         lines += (f"setenv {self._variable} {BLANK_DIGEST}", *listener_section(self._waiting.values()))
-        parts = {self._above[point.above]: make_managed_block(lines, point.indent)}
+        parts = {point: lines}
         for defaults in self.file.editable("defaults") if self._waiting else ():
             if defaults.is_http and defaults.find("option", "abortonclose") is None:
-                point = self.file.end_of(defaults.section)
-                parts[self._above[point.above]] = make_managed_block(DEFAULTS_LINES, point.indent)
+                parts[self.file.end_of(defaults.section)] = DEFAULTS_LINES
         for other in self.file.editable(*BACKEND_SECTIONS):
             if other.section.name in self._waiting.keys() - self.proxies.keys():
-                point, waiting = self.file.end_of(other.section), self._waiting[other.section.name]
-                parts[self._above[point.above]] = make_managed_block(waiting.lines, point.indent)
+                parts[self.file.end_of(other.section)] = self._waiting[other.section.name].lines
         for backend in self._managed_servers(plan).backends:
             proxy, protection = self.proxies[backend.name], self.protections[backend.name]
             has_weights = self._has_weights or any(s.weight != DEFAULT_WEIGHT for s in backend.servers)
             servers = [self._server_line(s, protection, has_weight=has_weights) for s in backend.servers]
-            end = (*protection.lines, *self._state, *servers)
             rules_point = self.file.rules_point(proxy.section, with_responses=backend.name in self._waiting)
-            end_point = self.file.end_of(proxy.section)
-            if rules_point == end_point:
-                end = (*protection.rules, *end)
-            else:
-                parts[self._above[rules_point.above]] = make_managed_block(
-                    protection.rules, rules_point.indent
-                )
-            parts[self._above[end_point.above]] = make_managed_block(end, end_point.indent)
-        return set_digest(insert_managed_blocks(self.base, parts))
+            parts[rules_point] = protection.rules
+            end = self.file.end_of(proxy.section)  # may equal `rules_point`
+            parts[end] = (*parts.get(end, ()), *protection.lines, *self._state, *servers)
+        blocks = {self._above[at.above]: make_managed_block(part, at.indent) for at, part in parts.items()}
+        return set_digest(insert_managed_blocks(self.base, blocks))
 
     def inspect(self, content: bytes, plan: Plan) -> tuple[str, ...]:
         """Return the problems in the managed blocks of `content`. The other lines must be unchanged."""
@@ -244,7 +237,6 @@ def _has_socket(file: UserConfig, path: str, variables: Variables | None) -> boo
                 return True
             raise ConfigError(
                 f"{line.location}: the socket {path} does not accept admin commands: add 'level admin' "
-                "to it, "
-                "or choose another socket with --admin-socket"
+                "to it, or choose another socket with --admin-socket"
             )
     return False
