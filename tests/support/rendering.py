@@ -17,7 +17,7 @@ from lb.haproxy.balancer import read_traits
 from lb.haproxy.config.includes import FileSet, IncludedFile
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.files.config_file import loads_script, with_installed_script
-from lb.haproxy.render.lint import advise, waiting_notes
+from lb.haproxy.render.lint import waiting_notes
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
@@ -242,7 +242,7 @@ def describe(given):
         return re.sub(r"\(line \d+\)", "", f"error: {error}")  # the built-in template's lines may move
     facts = [*renderer.inspect(content, plan), *waiting_notes(renderer, plan)]
     if "file" in given:
-        facts += (*advise(renderer), import_settings(given["file"].encode(), "/admin.sock"))
+        facts += (renderer.protections, import_settings(given["file"].encode(), "/admin.sock"))
     else:
         facts += renderer.unused_keys(BACKENDS)
     running = parse_config(content)

@@ -2,8 +2,8 @@
 
     python -m tests.tools.compare_rendering COMMIT [NUMBER OF INPUTS]
 
-Each input must give the same haproxy.cfg and the same notes, or the same error. If haproxy.cfg differs from
-that of the last release, an upgrade reloads HAProxy. The script exits with 1 if any input differs.
+Each input must give the same haproxy.cfg and the same facts about it, or the same error. If haproxy.cfg
+differs from the last release's, an upgrade reloads HAProxy. The script exits with 1 if any input differs.
 """
 
 import json

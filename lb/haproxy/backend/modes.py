@@ -20,11 +20,11 @@ ADDS_DEFAULTS = {Mode.USER_MANAGED}
 A generated backend instead inherits all defaults from the template, where operators can edit them. Its own
 lines override only the options that they name. So the modes differ for these lines:
 
-    operator's line                      generated       user-managed
+    operator's line                      generated       user-managed       reason
     timeout check                        FAST_CHECKS     HAProxy's timing   the template always has this line
     timeout tunnel                       keepalive       no keepalive       the template always has this line
     check timing on a server line        FAST_CHECKS     HAProxy's timing   NO GOOD REASON
-    a line that prevents a failover      keepalive       no keepalive       NO GOOD REASON
+    retries 0, or any ban on failover    keepalive       no keepalive       NO GOOD REASON
     option tcpka, or one srvtcpka-*      keepalive       only that line     NO GOOD REASON
 """
 COMPLETES_CHECK_OPTIONS = {Mode.GENERATED}

@@ -6,6 +6,7 @@ are added together or not at all, because one of them could change the meaning o
 
 The defaults are `RETRIES`, `Redispatch.EVERY_RETRY` and `FAST_CHECKS`, and in HTTP mode also `RETRY_ON` and
 `KEEPALIVE`. The built-in template has the same values as literals, which a generated backend inherits.
+Only its ``inter`` is a setting, `health_check_interval`.
 """
 
 from collections.abc import Iterator, Mapping

@@ -8,7 +8,7 @@ from jinja2 import Template
 from gossip.errors import ConfigError
 from lb.haproxy.backend.traits import waits_for_server
 from lb.haproxy.backend.waiting.blockers import state_fetches
-from lb.haproxy.backend.waiting.script import loads_script
+from lb.haproxy.backend.waiting.script import SCRIPT, loads_script, with_installed_script
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.lint import waiting_notes
@@ -316,3 +316,8 @@ def test_backup_server_cancels_inherited_tls_and_checks_but_keeps_http2():
 def test_request_waits_over_http2_if_the_servers_may_speak_grpc(alpn: str, uses_h2: bool) -> None:
     content = with_lines(f"default-server ssl verify none alpn {alpn}").render(plan("a"))
     assert (b"ws h1 proto h2" in content) == uses_h2
+
+
+def test_validation_loads_the_installed_script_instead_of_its_copy():
+    assert f"lua-load '{SCRIPT}'".encode() in with_installed_script(generated(WAITING))
+    assert SCRIPT.is_file()
