@@ -1,10 +1,11 @@
 """Prints results as Serf-style columns, as a table in a terminal, or as JSON.
 
 Names, tags and errors come from the network and are untrusted. Every character that could move the cursor,
-forge a line or reorder text is escaped.
+forge a line or reorder text is escaped. A terminal also gets tabs and other invisible characters escaped.
 """
 
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -14,6 +15,8 @@ import click
 from gossip.text.escape import printable
 
 COLUMN_GAP = "  "
+_UNSAFE = re.compile(r"[\x00-\x08\n-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Control characters except the tab, line separators, overrides of text direction, and invalid bytes."""
 _STATUS_STYLES = {"alive": "green", "leaving": "yellow", "left": "bright_black", "failed": "bold red"}
 
 format_option = click.option(
@@ -33,9 +36,26 @@ def report_progress(text: str) -> None:
         click.echo(text, err=True)
 
 
+def field(text: str) -> str:
+    """Return a name or a tag for one line of standard output. A script gets harmless characters unchanged."""
+    if text.isprintable() or sys.stdout.isatty():
+        return printable(text)
+    return _UNSAFE.sub(lambda found: printable(found[0]), text)
+
+
+def show_payload(label: str, payload: bytes) -> None:
+    """Print `label` and `payload`. A script gets the exact bytes, and a terminal gets escaped lines."""
+    if sys.stdout.isatty():
+        lines = payload.decode("utf-8", "surrogateescape").split("\n")
+        click.echo(label + "\n".join(map(printable, lines)))
+    else:
+        click.echo(label, nl=False)
+        click.echo(payload)
+
+
 def columns(rows: Sequence[Sequence[str]]) -> str:
     """Return `rows` in Serf's format: each column except the last is padded to its widest cell."""
-    cells = [[printable(cell) for cell in row] for row in rows]
+    cells = [[field(cell) for cell in row] for row in rows]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     lines = (COLUMN_GAP.join(map(str.ljust, row, widths)).rstrip() for row in cells)
     return "\n".join(lines)

@@ -2,14 +2,14 @@
 
 import click
 
-from gossip.cli.go_flags import SerfCommand
+from gossip.cli.go_flags import PayloadCommand
 from gossip.cli.help import documented
+from gossip.cli.output import field
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.text.escape import printable
 
 
 @documented("gossip event flush-cache products")
-@click.command(cls=SerfCommand)
+@click.command(cls=PayloadCommand)
 @click.argument("name")
 @click.argument("payload", default="")
 @click.option(
@@ -23,4 +23,4 @@ def event(*, name: str, payload: str, coalesce: bool, rpc_addr: str, rpc_auth: s
     """Send the user event NAME, with an optional PAYLOAD, to every member."""
     with connected(rpc_addr, rpc_auth, doing="sending event") as client:
         client.send_event(name, payload.encode("utf-8", "surrogateescape"), coalesce=coalesce)
-    click.echo(f"Event '{printable(name)}' dispatched! Coalescing enabled: {str(coalesce).lower()}")
+    click.echo(f"Event '{field(name)}' dispatched! Coalescing enabled: {str(coalesce).lower()}")

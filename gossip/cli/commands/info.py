@@ -4,9 +4,8 @@ import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
-from gossip.cli.output import format_option, show_json
+from gossip.cli.output import field, format_option, show_json
 from gossip.cli.rpc_options import agent_options, connected
-from gossip.text.escape import printable
 
 
 @documented("gossip info --format json")
@@ -22,6 +21,6 @@ def info(output_format: str, rpc_addr: str, rpc_auth: str) -> None:
         show_json(sections)
         return
     for section, values in sections.items():
-        click.echo(f"{printable(section)}:")
+        click.echo(f"{field(section)}:")
         for key, value in values.items():
-            click.echo(f"\t{printable(key)} = {printable(value)}")
+            click.echo(f"\t{field(key)} = {field(value)}")

@@ -4,18 +4,17 @@ from collections.abc import Sequence
 
 import click
 
-from gossip.cli.go_flags import SerfCommand
+from gossip.cli.go_flags import PayloadCommand
 from gossip.cli.help import documented
-from gossip.cli.output import format_option, show_json
+from gossip.cli.output import field, format_option, show_json, show_payload
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.cli.tag_options import parse_tags
 from gossip.ipc.query_bodies import SendQuery
 from gossip.settings.duration import parse_duration
-from gossip.text.escape import printable
 
 
 @documented("gossip query uptime --tag zone=eu --timeout 5s")
-@click.command(cls=SerfCommand)
+@click.command(cls=PayloadCommand)
 @click.argument("name")
 @click.argument("payload", default="")
 @format_option
@@ -66,17 +65,18 @@ def query(
     with connected(rpc_addr, rpc_auth, doing="sending query") as client:
         records = client.query(request)
         if is_text:
-            click.echo(f"Query '{printable(name)}' dispatched")
+            click.echo(f"Query '{field(name)}' dispatched")
         for record in records:
             if record.type == "ack":
                 acks.append(record.origin)
-                line = f"Ack from '{printable(record.origin)}'"
+                if is_text:
+                    click.echo(f"Ack from '{field(record.origin)}'")
             else:
-                response = record.payload.decode("utf-8", "surrogateescape")
-                responses[record.origin] = response
-                line = f"Response from '{printable(record.origin)}': {_format_response(response)}"
-            if is_text:
-                click.echo(line)
+                responses[record.origin] = record.payload.decode("utf-8", "surrogateescape")
+                if is_text:
+                    show_payload(
+                        f"Response from '{field(record.origin)}': ", record.payload.removesuffix(b"\n")
+                    )
     if not is_text:
         show_json({"Acks": acks or None, "Responses": responses})
         return
@@ -90,8 +90,3 @@ def _nanoseconds(timeout: str) -> int:
         return int(parse_duration(timeout) * 1e9)
     except ValueError as error:
         raise click.UsageError(f"--timeout: {error}", click.get_current_context()) from None
-
-
-def _format_response(response: str) -> str:
-    """Return a response without its final newline, escaped except for its other line breaks."""
-    return "\n".join(map(printable, response.removesuffix("\n").split("\n")))

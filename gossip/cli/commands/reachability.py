@@ -9,9 +9,9 @@ import click
 
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.help import documented
+from gossip.cli.output import field
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.ipc.query_bodies import SendQuery
-from gossip.text.escape import printable
 
 TOO_MANY_ACKS = "This could mean Serf is detecting false-failures due to a misconfiguration or network issue."
 TOO_FEW_ACKS = (
@@ -53,9 +53,9 @@ def reachability(*, verbose: bool, rpc_addr: str, rpc_auth: str) -> int:
             if record.type != "ack":
                 continue
             if verbose:
-                click.echo(f"\tAck from '{printable(record.origin)}'")
+                click.echo(f"\tAck from '{field(record.origin)}'")
             if record.origin in acked:
-                click.echo(f"Duplicate response from '{printable(record.origin)}'")
+                click.echo(f"Duplicate response from '{field(record.origin)}'")
             acked.add(record.origin)
             acks += 1
             last = time.monotonic()
@@ -80,7 +80,7 @@ def _report(live: set[str], acked: set[str], acks: int) -> int:
         click.echo("Received less acks than live nodes! Missing acks from:")
         names, meaning = live - acked, TOO_FEW_ACKS
     for name in sorted(names):
-        click.echo(f"\t{printable(name)}")
+        click.echo(f"\t{field(name)}")
     click.echo(meaning)
     click.echo(TROUBLESHOOTING)
     return 1

@@ -5,10 +5,10 @@ import click
 from gossip.cli.go_flags import SerfCommand
 from gossip.cli.go_syntax import go_syntax
 from gossip.cli.help import documented
+from gossip.cli.output import field
 from gossip.cli.rpc_options import agent_options, connected
 from gossip.errors import CommandFailedError
 from gossip.ipc.coordinate_bodies import FoundCoordinate
-from gossip.text.escape import printable
 
 
 @documented("gossip rtt web-1 web-2")
@@ -28,7 +28,7 @@ def rtt(node: str, other: str | None, rpc_addr: str, rpc_auth: str) -> None:
         if not coordinate.is_known:
             raise CommandFailedError(f"Could not find a coordinate for node {go_syntax(name)}")
     estimate = _estimate_ms(*found)
-    first, second = map(printable, nodes)
+    first, second = map(field, nodes)
     click.echo(f"Estimated {first} <-> {second} rtt: {estimate:.3f} ms")
 
 

@@ -21,8 +21,8 @@ NO_DURATIONS = ("5x", "nan", "-1", "1e400", DIGITS + "x", "\udcff")
 ARGUMENTS = {
     "cancel": ["n"],
     "explain": ["n"],
-    "event": ["n"],
-    "query": ["n"],
+    "event": ["n", "payload"],
+    "query": ["n", "payload"],
     "rtt": ["n"],
     "force-leave": ["n"],
     "join": ["n"],

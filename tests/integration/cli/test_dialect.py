@@ -3,7 +3,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.cli.go_flags import SerfCommand
+from gossip.cli.go_flags import PayloadCommand, SerfCommand
 
 
 @click.command(cls=SerfCommand)
@@ -104,6 +104,36 @@ def test_after_two_dashes_nothing_is_a_flag():
 
 def test_a_lone_dash_is_an_argument():
     assert parsed("-")["rest"] == ("-",)
+
+
+@click.command(cls=PayloadCommand)
+@click.option("--rpc-addr", default="")
+@click.option("--coalesce/--no-coalesce", default=True)
+@click.argument("name")
+@click.argument("payload", default="")
+def send(name, payload, rpc_addr, coalesce):
+    return name, payload, rpc_addr, coalesce
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("name --- -rpc-addr a", ("name", "---", "a", True)),
+        ("name -rpc-addr a -x=1", ("name", "-x=1", "a", True)),
+        ("name text -coalesce=false", ("name", "text", "", False)),
+        ("name --no-coalesce", ("name", "", "", False)),
+        ("name --rpc-addr=a text", ("name", "text", "a", True)),
+        ("name -- --no-coalesce", ("name", "--no-coalesce", "", True)),
+    ],
+)
+def test_payload_may_begin_with_a_dash_and_known_flags_stay_flags(line, expected):
+    assert send.main(line.split(), standalone_mode=False) == expected
+
+
+@pytest.mark.parametrize("line", ["--typo name", "name text --typo", "name --typo text", "name -x --typo"])
+def test_unknown_flag_that_cannot_be_the_payload_is_named(line):
+    with pytest.raises(click.UsageError, match="--typo"):
+        send.main(line.split(), standalone_mode=False)
 
 
 WORDS = st.text(alphabet="-=rpcadtg detailed", max_size=12) | st.sampled_from(
