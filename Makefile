@@ -86,7 +86,8 @@ build-images: system-peers
 	$(PYTHON) -m tests.e2e.containers.build
 
 HAPROXY ?= 3.4
-HAPROXY_TESTS ?= $(addprefix tests/integration/lb/,haproxy view test_site.py sync/test_applier.py sync/test_haproxy_balancer.py sync/test_maintenance.py sync/test_runtime_update.py)
+HAPROXY_TESTS ?= $(wildcard tests/integration/lb/haproxy/test_*.py) tests/integration/lb/test_site.py \
+  $(addprefix tests/integration/lb/haproxy/sync/,test_applier.py test_haproxy_balancer.py test_maintenance.py test_runtime_update.py)
 
 haproxy-versions: $(VENV)/compiled peers $(HAPROXY:%=.haproxy/%/haproxy)  ## the load balancer's tests with newer HAProxy (HAPROXY="3.0 3.4")
 	for version in $(HAPROXY); do \

@@ -32,8 +32,8 @@ from lb.status.releases import BackendReleases
 from tests.integration.agent.harness import running
 from tests.support.real_haproxy import HOST
 from tests.unit.deploy.virtual_host import hold
+from tests.unit.lb.haproxy.api.views import A, row, servers
 from tests.unit.lb.policy.reconciler_harness import reconciler
-from tests.unit.lb.view.views import A, row, servers
 from tests.unit.serf.harness import Rig, query
 
 

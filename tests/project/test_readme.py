@@ -21,7 +21,7 @@ INSTALL = ROOT / "docs/howto/install.md"
 AGENTS_TEST = "project/test_readme.py::test_the_session_of_two_agents_prints_what_it_shows"
 START_TEST = "e2e/containers/test_readme_projects.py::test_two_projects_on_one_network_stay_apart"
 SITE_TEST = "e2e/containers/test_readme_site.py::test_django_shop_is_started_listed_deployed_and_gets_https"
-HOST_TEST = "integration/lb/drain/test_deploys.py::test_the_readmes_deploy_runs_the_release_script"
+HOST_TEST = "integration/lb/queries/test_deploys.py::test_the_readmes_deploy_runs_the_release_script"
 BLOCK_TESTS = {
     "$ . .venv/bin/activate": AGENTS_TEST,
     "COPY --from=gossip-agent": SITE_TEST,

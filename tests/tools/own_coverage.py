@@ -28,7 +28,7 @@ AREAS = {
     ],
     "tests/unit/run": ["gossip/run/*supervisor.py", "gossip/run/recipients.py"],
     "tests/unit/lb/policy": ["lb/policy/*"],
-    "tests/unit/lb/render tests/unit/lb/view/test_backend_rules.py": [
+    "tests/unit/lb/render tests/unit/lb/haproxy/failover/test_backend_rules.py": [
         "lb/haproxy/render/*",
         "lb/haproxy/backend/*",
     ],
@@ -37,11 +37,9 @@ AREAS = {
         "gossip/deploy/*",
         "lb/queries/*",
     ],
-    "tests/unit/lb/sync tests/unit/lb/certificates/test_replacements.py": [
-        f"lb/haproxy/sync/{name}.py" for name in ("next_action", "runtime_or_reload", "status")
-    ],
-    "tests/unit/lb/view": [
-        "lb/haproxy/sync/admin_state_rules.py",
+    "tests/unit/lb/haproxy tests/unit/lb/certificates/test_replacements.py": [
+        f"lb/haproxy/sync/{name}.py"
+        for name in ("admin_state_rules", "next_action", "runtime_or_reload", "status")
     ],
 }
 """The source files that each test directory must cover."""

@@ -18,7 +18,7 @@ from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.acceptance_harness import show, wait_listening
-from tests.integration.lb.sync.applier_harness import desired, make_applier, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import desired, make_applier, sync_target
 from tests.support.crash_loop import kill_at_random, victim
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async

@@ -12,7 +12,7 @@ from gossip.agent.config.settings import LEAVE_TIMEOUT
 from gossip.agent.service import Agent
 from gossip.serf.members import MemberStatus
 from tests.e2e.lb.acceptance_harness import show
-from tests.integration.lb.drain.responder_harness import Farm, farm
+from tests.integration.lb.queries.responder_harness import Farm, farm
 from tests.integration.lb.run_harness import balancing
 from tests.support.agents import OURS
 from tests.support.real_haproxy import HOST, HAProxySite, free_port

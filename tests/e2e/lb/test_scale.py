@@ -16,7 +16,7 @@ from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.applier import ApplierSettings, ConfigApplier
 from lb.haproxy.sync.runtime_update import Mode
 from tests.e2e.lb.acceptance_harness import show
-from tests.integration.lb.sync.applier_harness import desired, make_applier, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import desired, make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 

@@ -4,9 +4,9 @@ import pytest
 import trio
 
 from lb.policy.rules import STALE_CHECK_TIME
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
+from tests.integration.lb.haproxy.sync.runtime_update_harness import answers, serve
 from tests.integration.lb.run_harness import Balanced, balancing
-from tests.integration.lb.sync.external_changes_harness import command
-from tests.integration.lb.sync.runtime_update_harness import answers, serve
 from tests.integration.lb.user_config_harness import FLAGS, write
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import eventually_async

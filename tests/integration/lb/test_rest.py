@@ -7,8 +7,8 @@ import trio
 
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.haproxy.api.observer import IDLE_INTERVAL
+from tests.integration.lb.haproxy.sync.runtime_update_harness import serve
 from tests.integration.lb.run_harness import balancing
-from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
 

@@ -19,10 +19,10 @@ from lb.site.host_facts import validator_of
 from lb.site.load import choose_mode
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.haproxy.bind_harness import listening
+from tests.integration.lb.haproxy.sync.applier_harness import drained
+from tests.integration.lb.haproxy.sync.runtime_update_harness import serve
 from tests.integration.lb.log_events import logged, reasons
 from tests.integration.lb.run_harness import balancing, lb_config, prepare
-from tests.integration.lb.sync.applier_harness import drained
-from tests.integration.lb.sync.runtime_update_harness import serve
 from tests.integration.lb.user_config_harness import FLAGS, get, write
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import accepts_connections, eventually_async

@@ -9,9 +9,9 @@ from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.sync import certificate_files
 from lb.haproxy.sync.applier import ConfigApplier
 from lb.system.file_watch import stamps_of
+from tests.integration.lb.haproxy.sync.applier_harness import applying, desired
 from tests.integration.lb.log_events import messages, reasons
 from tests.integration.lb.run_harness import balancing
-from tests.integration.lb.sync.applier_harness import applying, desired
 from tests.integration.lb.user_config_harness import FLAGS, OWN
 from tests.support.certificates import Issued, client_context, issue
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers

@@ -10,8 +10,8 @@ from lb.daemon import container_start
 from lb.haproxy.api.show_servers import AdminState
 from lb.policy.view import ServerName
 from tests.integration.lb.daemon.daemon_harness import records
+from tests.integration.lb.haproxy.sync.applier_harness import sync_target
 from tests.integration.lb.run_harness import balancing, lb_config, opened
-from tests.integration.lb.sync.applier_harness import sync_target
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async

@@ -24,7 +24,7 @@ from lb.policy.view import ServerName, ServerView, Traffic
 from tests.integration.lb.haproxy.custom_config import Client, configuration
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
-from tests.unit.lb.view.views import row, servers
+from tests.unit.lb.haproxy.api.views import row, servers
 
 UP, DRAIN, DOWN = (row(status) for status in ("UP", "DRAIN", "DOWN"))
 BACKUP = row("UP", bck=1)

@@ -12,8 +12,8 @@ from gossip.serf.queries import QueryRequest
 from lb.haproxy.api.command_socket import CommandSocket
 from lb.status.connections import ConnectionMonitor
 from tests.integration.lb.daemon.daemon_harness import request
+from tests.integration.lb.haproxy.sync.runtime_update_harness import names
 from tests.integration.lb.run_harness import balancing
-from tests.integration.lb.sync.runtime_update_harness import names
 from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async
 

@@ -8,8 +8,8 @@ from lb.policy.traffic.busy import EPISODE_GAP, MAX_UNREACHABLE_TIME, SHEDDING_G
 from lb.policy.traffic.inputs import BackendRules, Membership, ProbeResults
 from lb.policy.traffic.judge import Judge
 from lb.policy.view import AttemptCounters, WorkerView
+from tests.unit.lb.haproxy.api.views import A, B, row, servers
 from tests.unit.lb.queries.harness import Balancer
-from tests.unit.lb.view.views import A, B, row, servers
 from tests.unit.properties.models import BOTH, given_choices
 
 SLOW, SLOW_DOWN = row("UP 1/2", "L7TOUT"), row("DOWN", "L7TOUT")

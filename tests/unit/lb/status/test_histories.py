@@ -9,7 +9,7 @@ from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import Check, CheckState, ServerView, Traffic
 from lb.status.recent_changes import ChangeHistory
 from lb.status.server_history import ServerHistory, ServerState
-from tests.unit.lb.view.views import A
+from tests.unit.lb.haproxy.api.views import A
 
 UP = ServerView(Traffic.ACTIVE, check=Check(CheckState.PASSED))
 

@@ -17,8 +17,7 @@ from lb.haproxy.sync.worker_record import (
     started_after_change,
 )
 from lb.policy.view import ServerName
-from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.applier_harness import (
+from tests.integration.lb.haproxy.sync.applier_harness import (
     QUICK,
     applying,
     desired,
@@ -26,7 +25,13 @@ from tests.integration.lb.sync.applier_harness import (
     full_rounds,
     runs,
 )
-from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads, settled
+from tests.integration.lb.haproxy.sync.external_changes_harness import (
+    command,
+    reload_by_hand,
+    reloads,
+    settled,
+)
+from tests.integration.lb.log_events import logged
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 

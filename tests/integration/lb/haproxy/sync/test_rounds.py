@@ -27,10 +27,10 @@ from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_record import read_record
 from lb.policy.view import ServerName
+from tests.integration.lb.haproxy.sync.applier_harness import delay_reloads, desired, drained, mode_of
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
+from tests.integration.lb.haproxy.sync.runtime_update_harness import names
 from tests.integration.lb.log_events import logged, messages
-from tests.integration.lb.sync.applier_harness import delay_reloads, desired, drained, mode_of
-from tests.integration.lb.sync.external_changes_harness import command
-from tests.integration.lb.sync.runtime_update_harness import names
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

@@ -17,9 +17,9 @@ from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import applying, desired
-from tests.integration.lb.sync.external_changes_harness import command, reloads
-from tests.integration.lb.sync.runtime_update_harness import names, serve, start
+from tests.integration.lb.haproxy.sync.applier_harness import applying, desired
+from tests.integration.lb.haproxy.sync.external_changes_harness import command, reloads
+from tests.integration.lb.haproxy.sync.runtime_update_harness import names, serve, start
 from tests.support.real_haproxy import COMMAND_TIMEOUT, HOST, Gate, free_port, web_servers
 from tests.support.waiting import TIMEOUT, Retry, eventually_async
 

@@ -7,7 +7,7 @@ from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import HAProxyError
 from lb.policy.health import Health
 from lb.policy.view import AttemptCounters, ServerView, Traffic
-from tests.unit.lb.view.views import A, B, row, servers
+from tests.unit.lb.haproxy.api.views import A, B, row, servers
 
 
 @pytest.mark.parametrize(

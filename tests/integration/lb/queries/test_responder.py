@@ -14,9 +14,9 @@ from gossip.drain.protocol import ALL, DRAIN, LAST, out_name
 from gossip.serf.members import MemberStatus
 from gossip.serf.queries import QueryRequest
 from tests.integration.lb import run_harness
-from tests.integration.lb.drain.responder_harness import STICKY, farm
-from tests.integration.lb.sync.runtime_update_harness import answers as responding_servers
-from tests.integration.lb.sync.runtime_update_harness import serve
+from tests.integration.lb.haproxy.sync.runtime_update_harness import answers as responding_servers
+from tests.integration.lb.haproxy.sync.runtime_update_harness import serve
+from tests.integration.lb.queries.responder_harness import STICKY, farm
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 

@@ -9,9 +9,9 @@ from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import QUICK, applying, desired, sync_target
-from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand
-from tests.integration.lb.sync.runtime_update_harness import start
+from tests.integration.lb.haproxy.sync.applier_harness import QUICK, applying, desired, sync_target
+from tests.integration.lb.haproxy.sync.external_changes_harness import command, reload_by_hand
+from tests.integration.lb.haproxy.sync.runtime_update_harness import start
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 

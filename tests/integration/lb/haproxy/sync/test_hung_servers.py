@@ -14,8 +14,8 @@ from lb.demo.load import Load, LoadTarget
 from lb.policy.traffic import hung
 from lb.policy.traffic.hung import POLL_INTERVAL
 from lb.policy.view import ServerName, Traffic
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
 from tests.integration.lb.run_harness import Balanced, balancing
-from tests.integration.lb.sync.external_changes_harness import command
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import Retry, eventually_async
 

@@ -23,7 +23,7 @@ from lb.haproxy.sync.record_store import WorkerRecordStore
 from lb.haproxy.sync.worker_record import WorkerRecord, read_record, write_record
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import applying, desired, runs, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import applying, desired, runs, sync_target
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async

@@ -3,8 +3,8 @@
 import trio
 
 from lb.haproxy.sync.applier import ConfigApplier
-from tests.integration.lb.sync.applier_harness import desired
-from tests.integration.lb.sync.external_changes_harness import settled
+from tests.integration.lb.haproxy.sync.applier_harness import desired
+from tests.integration.lb.haproxy.sync.external_changes_harness import settled
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 

@@ -22,8 +22,7 @@ from lb.haproxy.sync.worker_record import RECORD_NAME
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
 from tests.integration.lb.haproxy.custom_config import Client
-from tests.integration.lb.log_events import logged
-from tests.integration.lb.sync.applier_harness import (
+from tests.integration.lb.haproxy.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
@@ -32,8 +31,9 @@ from tests.integration.lb.sync.applier_harness import (
     full_rounds,
     runs,
 )
-from tests.integration.lb.sync.external_changes_harness import command, reload_by_hand, reloads
-from tests.integration.lb.sync.runtime_update_harness import names, serve, start
+from tests.integration.lb.haproxy.sync.external_changes_harness import command, reload_by_hand, reloads
+from tests.integration.lb.haproxy.sync.runtime_update_harness import names, serve, start
+from tests.integration.lb.log_events import logged
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async

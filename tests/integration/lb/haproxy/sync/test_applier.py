@@ -16,8 +16,7 @@ from lb.haproxy.sync.applier import ApplierSettings
 from lb.haproxy.sync.runtime_update import Mode
 from lb.haproxy.sync.worker_monitor import WorkerMonitor
 from lb.policy.view import ServerName
-from tests.integration.lb.log_events import logged, reasons
-from tests.integration.lb.sync.applier_harness import (
+from tests.integration.lb.haproxy.sync.applier_harness import (
     QUICK,
     applying,
     desired,
@@ -26,6 +25,7 @@ from tests.integration.lb.sync.applier_harness import (
     runs,
     sync_target,
 )
+from tests.integration.lb.log_events import logged, reasons
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

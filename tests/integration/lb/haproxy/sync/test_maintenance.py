@@ -13,7 +13,7 @@ from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.holds import HeldServers, WantedStates
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.policy.view import ServerName, Traffic
-from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, Gate, web_servers
 from tests.support.waiting import eventually_async
 

@@ -11,7 +11,7 @@ from lb.policy.plan import MemberFact, PlanConfig, read_registrations
 from lb.policy.server_set import SettleConfig
 from lb.policy.view import ServerName
 from tests.integration.agent.harness import running
-from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

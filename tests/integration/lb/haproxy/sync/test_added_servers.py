@@ -12,15 +12,15 @@ from lb.haproxy.api.client import HAProxy
 from lb.haproxy.config.parser import renew_digest
 from lb.policy.health import Health
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import (
+from tests.integration.lb.haproxy.sync.applier_harness import (
     QUICK,
     applying,
     delay_reloads,
     desired,
     runs,
 )
-from tests.integration.lb.sync.external_changes_harness import reloads
-from tests.integration.lb.sync.runtime_update_harness import serve, start
+from tests.integration.lb.haproxy.sync.external_changes_harness import reloads
+from tests.integration.lb.haproxy.sync.runtime_update_harness import serve, start
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.unix_server import forward, serving_unix
 from tests.support.waiting import eventually_async

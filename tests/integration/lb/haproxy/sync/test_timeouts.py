@@ -10,7 +10,7 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.next_action import ApplierState, Reload, Wait, next_action
 from lb.haproxy.sync.status import Blocker
-from tests.integration.lb.sync.applier_harness import QUICK, applying, desired, runs, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import QUICK, applying, desired, runs, sync_target
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 

@@ -15,8 +15,8 @@ from lb.haproxy.sync.admin_states import LATE_COMMAND_TIME, MAX_REMOVED
 from lb.haproxy.sync.worker_record import read_record
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import sync_target
-from tests.integration.lb.sync.external_changes_harness import command
+from tests.integration.lb.haproxy.sync.applier_harness import sync_target
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 A, B = ServerName("web", "a"), ServerName("web", "b")

@@ -12,7 +12,7 @@ from lb.haproxy.render.renderer import Renderer
 from lb.haproxy.sync.status import Blocker
 from lb.policy.health import Health
 from lb.policy.plan import MemberFact, Plan, PlanConfig, Registration, make_plan, plan_members
-from tests.integration.lb.sync.applier_harness import make_applier, sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import make_applier, sync_target
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

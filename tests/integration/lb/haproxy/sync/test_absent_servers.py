@@ -7,8 +7,8 @@ from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
 from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName
-from tests.integration.lb.sync.applier_harness import applying, desired, full_rounds, runs
-from tests.integration.lb.sync.external_changes_harness import command
+from tests.integration.lb.haproxy.sync.applier_harness import applying, desired, full_rounds, runs
+from tests.integration.lb.haproxy.sync.external_changes_harness import command
 from tests.support.real_haproxy import web_servers
 from tests.support.waiting import Retry
 
