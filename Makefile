@@ -46,6 +46,7 @@ check: $(VENV)/ready  ## style, types and layers
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
+	$(BIN)/lint-imports tests/imports.toml
 	$(BIN)/mypy
 	$(BIN)/python tests/tools/check_sizes.py
 

@@ -17,7 +17,7 @@ import sys
 from gossip.sim.run import ScenarioRun
 from lb.sim.fleet import BalancerFleet
 from lb.sim.generator import generate
-from tests.unit.lb.sim.test_invariants import FOUND
+from tests.unit.lb.sim.harness import FOUND
 for seed in (*FOUND, *range(int(sys.argv[1]))):
     trial = ScenarioRun(generate(seed, 64))
     trial.cluster.observers.append(BalancerFleet(trial.cluster))

@@ -10,7 +10,7 @@ import pytest
 from cryptography import x509
 
 from lb.certificates.automatic.storage import Storage
-from tests.compat.test_released import differences
+from tests.compat.comparison import differences
 from tests.integration.lb.certificates.harness import started
 from tests.support.releases import releases_since
 

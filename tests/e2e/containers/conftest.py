@@ -22,6 +22,7 @@ from tests.e2e.containers.engine import (
     internal_network,
     run,
 )
+from tests.e2e.containers.package_site import Site, install_site
 from tests.e2e.containers.site import is_served_by, names
 from tests.support.abilities import require
 from tests.support.waiting import eventually
@@ -129,3 +130,11 @@ def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         shutil.copy(built, folder)
         repack(built, NEWER, folder / "newer")
     return folder
+
+
+@pytest.fixture
+def released_site(packages: Path) -> Iterator[Site]:
+    """A site with the packages of an earlier release; those of this checkout are in /current."""
+    if not (released := os.environ.get("RELEASED_PACKAGES")):
+        pytest.skip("RELEASED_PACKAGES IS NOT SET: the folder dist of a release, after `make package`")
+    yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")

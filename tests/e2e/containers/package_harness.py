@@ -1,4 +1,4 @@
-"""Helpers that test_package.py shares with other test modules."""
+"""Installs a version of the Debian packages on a host, and runs commands there."""
 
 from tests.e2e.containers.hosts import Host
 

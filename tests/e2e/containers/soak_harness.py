@@ -1,4 +1,4 @@
-"""Helpers that test_soak.py shares with other test modules."""
+"""The request rate of the containers' soak tests, and the report of their failures."""
 
 import logging
 

@@ -1,23 +1,28 @@
 """Operating packaged hosts under systemd: keys, reloads, reinstallation, and upgrades from a release."""
 
 import logging
-import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.containers.build import PREFIX, build_bare_host
 from tests.e2e.containers.engine import ROOT, docker
-from tests.e2e.containers.hosts import Host, hosts
+from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.package_harness import (
     FOLDER,
     INSTALL_TIMEOUT,
     are_members,
     install_version,
-    run_commands,
+)
+from tests.e2e.containers.package_site import (
+    KEY_FILE,
+    SETTINGS,
+    Site,
+    install_site,
+    replace_key,
+    restart,
 )
 from tests.e2e.containers.released_template import (
     HTTPS_SETTINGS,
@@ -30,23 +35,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]
 
-KEY_FILE = "/etc/gossip/gossip.key"
-SETTINGS = "/etc/gossip/agent.env"
 AS_WWW_DATA = "setpriv --reuid www-data --regid www-data --clear-groups"
-# These set-ups use variables instead of TOML files, which earlier releases do not read.
-SET_UP_BALANCER = [
-    "apt install -y haproxy ./gossip_*.deb ./gossip-lb_*.deb",
-    "echo GOSSIP_LB_LISTEN=:80 >>/etc/gossip/lb.env",
-    "echo GOSSIP_LB_TAKE_OVER=true >>/etc/gossip/lb.env",
-    "systemctl enable --now haproxy gossip-lb",
-]
-SET_UP_WEB = [
-    "apt install -y ./gossip_*.deb",
-    f"echo GOSSIP_RETRY_JOIN=lb-1 >>{SETTINGS}",
-    f"echo GOSSIP_TAGS=role=backend,port=80 >>{SETTINGS}",
-    "systemctl enable --now gossip-agent",
-]
-Site = tuple[Host, Host]
 
 log = logging.getLogger(__name__)
 
@@ -55,15 +44,6 @@ def documented(page: str, heading: str) -> str:
     """Return the first block of commands below a heading of the documentation."""
     text = (ROOT / "docs" / page).read_text().partition(f"# {heading}\n")[2]
     return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)[0]
-
-
-def install_site(name: str, packages: Path, *mounts: str) -> Iterator[Site]:
-    """Yield a balancer and a web server that were installed from `packages`."""
-    with hosts(f"{PREFIX}-{os.getpid()}-{name}", build_bare_host("bookworm")) as made:
-        site = [made.boot(host, "-v", f"{packages}:{FOLDER}:ro", *mounts) for host in ("lb-1", "web-1")]
-        for host, lines in zip(site, (SET_UP_BALANCER, SET_UP_WEB), strict=True):
-            run_commands(host, lines)
-        yield site[0], site[1]
 
 
 @pytest.fixture(scope="module")
@@ -79,19 +59,6 @@ def site(installed: Site) -> Iterator[Site]:
     replace_key(installed, balancer.sh("gossip keygen"))
     yield installed
     web.sh(f"cp /root/agent.env {SETTINGS}; rm -rf {KEY_FILE} /usr/sbin/policy-rc.d")
-
-
-def replace_key(site: Site, key: str) -> None:
-    for host in site:
-        host.sh(f"umask 077; echo {key} >{KEY_FILE}")
-    restart(site)
-
-
-def restart(site: Site) -> None:
-    balancer, web = site
-    balancer.sh("systemctl restart gossip-lb")
-    web.sh("systemctl restart gossip-agent")
-    eventually(lambda: are_members(*site), what="both hosts are members")
 
 
 def keys_of(host: Host) -> dict[str, str]:
@@ -201,14 +168,6 @@ def test_reinstallation_resumes_services_unless_the_policy_forbids_it(site: Site
     web.sh("printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d")
     web.sh(reinstall, INSTALL_TIMEOUT)
     assert not web.is_active("gossip-agent")
-
-
-@pytest.fixture
-def released_site(packages: Path) -> Iterator[Site]:
-    """A site with the packages of an earlier release; those of this checkout are in /current."""
-    if not (released := os.environ.get("RELEASED_PACKAGES")):
-        pytest.skip("RELEASED_PACKAGES IS NOT SET: the folder dist of a release, after `make package`")
-    yield from install_site("released", Path(released).resolve(), "-v", f"{packages}:/current:ro")
 
 
 def test_upgrade_and_downgrade_keep_edited_settings_and_drop_no_request(

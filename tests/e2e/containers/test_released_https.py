@@ -20,11 +20,11 @@ from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES, SHOWN_LOG_LINES, Images
 from tests.e2e.containers.hosts import Host
 from tests.e2e.containers.package_harness import FOLDER, are_members, install_version
+from tests.e2e.containers.package_site import Site, replace_key
 from tests.e2e.containers.readme_site import DEPLOY, apply_diff, write_plain_shop
 from tests.e2e.containers.released_site import build_released, use_released_readme
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.e2e.containers.swarm import COMPOSE_PAGE, SwarmSite
-from tests.e2e.containers.test_package_operations import Site, released_site, replace_key  # noqa: F401
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP, blocks
 from tests.support.certificates import ROOT_CA
@@ -236,7 +236,7 @@ def showing_logs(balancer: Host) -> Iterator[None]:
 
 
 def test_upgrade_and_downgrade_by_package_fail_no_request(
-    released_site: Site,  # noqa: F811 - the imported fixture
+    released_site: Site,
     tmp_path: Path,
     show,
 ) -> None:

@@ -24,7 +24,7 @@ from tests.e2e.departures.grid import haproxy_folder
 from tests.e2e.https import crashing_balancer
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP
-from tests.e2e.https.test_automatic import Balancer
+from tests.e2e.https.ordering_balancer import Balancer
 from tests.support.certificates import client_context, issue
 from tests.support.isolation import network_namespace
 from tests.support.load import Http, Load, Traffic

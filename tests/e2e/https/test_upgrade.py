@@ -7,7 +7,7 @@ import pytest
 from tests.compat.versions import program_of
 from tests.e2e.https.authority import Authority
 from tests.e2e.https.manual import API, SHOP
-from tests.e2e.https.test_automatic import Balancer, start_application
+from tests.e2e.https.ordering_balancer import Balancer, start_application
 from tests.support.waiting import eventually
 
 pytestmark = [

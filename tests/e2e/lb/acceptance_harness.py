@@ -1,4 +1,4 @@
-"""Helpers that test_acceptance.py shares with other test modules."""
+"""Prints a measurement, and waits for a port, in the load balancer's acceptance tests."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""Helpers that test_control.py shares with other test modules."""
+"""Sends raw bytes to a control socket, and reads its response."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Helpers that test_keys.py shares with other test modules."""
+"""Changes the keys of a running agent's cluster."""
 
 OLD, NEW = "AAECAwQFBgcICQoLDA0ODw==", "MTIzNDU2Nzg5MDEyMzQ1Ng=="
 

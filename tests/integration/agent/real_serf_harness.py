@@ -1,4 +1,4 @@
-"""Helpers that test_real_serf.py shares with other test modules."""
+"""Runs Serf's agent and command line from a Trio test."""
 
 from contextlib import asynccontextmanager
 from functools import partial

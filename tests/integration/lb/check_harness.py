@@ -1,4 +1,4 @@
-"""Helpers that test_check.py shares with other test modules."""
+"""Reads the output of ``gossip-lb check``, and runs an HAProxy for it to find."""
 
 import subprocess
 from collections.abc import Iterator, Sequence

@@ -1,4 +1,4 @@
-"""Helpers that test_run.py shares with other test modules."""
+"""Runs a load balancer and its peers in the test's process."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing, suppress

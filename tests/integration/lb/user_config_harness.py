@@ -1,4 +1,4 @@
-"""Helpers that test_user_config.py shares with other test modules."""
+"""A user-managed haproxy.cfg."""
 
 from collections.abc import Callable
 

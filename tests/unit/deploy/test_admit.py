@@ -4,19 +4,15 @@ import pytest
 
 from gossip.agent.unchecked import with_unchecked
 from gossip.deploy.outcome import RolloutError
-from gossip.deploy.ready import SoakFailedError, ready
+from gossip.deploy.ready import SoakFailedError
 from gossip.deploy.soak import MAX_EXTENSION
 from gossip.drain.comparison import Attempts
-from gossip.drain.hold_query import Counters, Question, Replacement, Report, Verdict
+from gossip.drain.hold_query import Counters, Question, Report, Verdict
 from gossip.drain.holds import Kind, Target
+from tests.unit.deploy.admission import FIRST, LAST, SECOND, admit
 from tests.unit.deploy.virtual_host import API, WEB, VirtualHost, hold
 
 UNCHECKED = with_unchecked(WEB | API, [Target("web"), Target("api")])
-FIRST, SECOND, LAST = Replacement(), Replacement(accepted=("a",)), Replacement(accepted=("a",), is_last=True)
-
-
-def admit(host, *services, replacement=FIRST, **options):
-    return host.run(ready, *services, check=("/",), up_timeout=20, replacement=replacement, **options)
 
 
 @pytest.mark.parametrize("services", [(), ("web",)])

@@ -22,7 +22,7 @@ from gossip.drain.hold_query import (
     encode,
 )
 from gossip.errors import ConfigError
-from tests.unit.deploy.test_admit import admit
+from tests.unit.deploy.admission import admit
 from tests.unit.deploy.traffic_model import Site, SoakModel, rejected_rollouts
 from tests.unit.deploy.virtual_host import VirtualHost
 

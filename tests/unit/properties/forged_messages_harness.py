@@ -1,4 +1,4 @@
-"""Helpers that test_forged_messages.py shares with other test modules."""
+"""Forms a simulated cluster, and sends it forged messages."""
 
 from gossip.serf.config import SerfConfig
 from gossip.serf.members import MemberStatus

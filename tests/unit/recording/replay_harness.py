@@ -1,4 +1,4 @@
-"""Helpers that test_replay.py shares with other test modules."""
+"""Generates the inputs of a node, and feeds them to it."""
 
 from contextlib import suppress
 

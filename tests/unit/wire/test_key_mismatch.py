@@ -9,19 +9,10 @@ from gossip.wire.codec import encode, encode_push_pull
 from gossip.wire.keyring import Keyring
 from gossip.wire.messages import ErrorMessage, Ping, PushPull
 from gossip.wire.stream import StreamReader, seal_stream
+from tests.unit.wire.scanner_probes import PROBES
 
 KEYRINGS = [None, Keyring([b"a" * 16]), Keyring([b"b" * 16])]
 MESSAGES = [encode(Ping(1, "a")), encode(ErrorMessage("no")), encode_push_pull(PushPull(True, (), b""))]
-PROBES = [
-    b"",
-    b"\n",
-    b"\r\n\r\n",
-    b"\n" + bytes(64),
-    b"GET / HTTP/1.0\r\n\r\n",
-    b"SSH-2.0-OpenSSH_9.2\r\n",
-    b"\x16\x03\x01\x00\x40\x01" + bytes(63),  # the start of a TLS handshake
-    b"\x00\x1e\x00\x06\x01" + bytes(64),  # the start of a DNS query
-]
 
 
 def is_key_mismatch(data, keyring):

@@ -1,4 +1,4 @@
-"""Helpers that test_vectors.py shares with other test modules."""
+"""Decrypts the recorded test vectors."""
 
 
 def plaintext(data, annotation):

@@ -116,3 +116,8 @@ def logged(caplog, message, *fields):
     """Return the `fields` of each log record with this message, as text."""
     records = [record for record in caplog.records if record.msg == message]
     return [tuple(str(getattr(record, field)) for field in fields) for record in records]
+
+
+def advertised(agent, name="a"):
+    """Return the host at which `agent` knows the member `name`."""
+    return agent.driver.node.member(name).address.host

@@ -13,7 +13,7 @@ from gossip.drain.protocol import TAG
 from tests.integration.agent.harness import declare_failed, join, statuses
 from tests.integration.agent.keys_harness import NEW, OLD
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
-from tests.unit.wire.test_key_mismatch import PROBES as SCANNER_PROBES
+from tests.unit.wire.scanner_probes import PROBES as SCANNER_PROBES
 
 pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("dns")]
 

@@ -6,8 +6,7 @@ import pytest
 import trio
 
 from gossip.system.addresses import MAX_CHECKS_WITHOUT_ADDRESS, MISSED_CHECKS
-from tests.integration.agent.network.private_network import PORT, agent_at
-from tests.integration.agent.network.test_seeds import advertised
+from tests.integration.agent.network.private_network import PORT, advertised, agent_at
 
 pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("dns")]
 

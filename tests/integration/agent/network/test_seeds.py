@@ -10,7 +10,7 @@ from gossip.agent.tasks.startup_join import REJOIN_WARN_AFTER
 from gossip.serf.effects import UserEventReceived
 from gossip.system.addresses import MISSED_CHECKS
 from tests.integration.agent.harness import join, statuses
-from tests.integration.agent.network.private_network import PORT, agent_at, logged
+from tests.integration.agent.network.private_network import PORT, advertised, agent_at, logged
 
 pytestmark = [pytest.mark.needs("netns", "iptables"), pytest.mark.usefixtures("dns")]
 
@@ -19,11 +19,6 @@ SECOND_NETWORK = "10.0.2.2"
 ADOPTED = "advertising the address of the first join"
 WON = "name conflict won: keeping the name"
 STILL_ALONE = "cannot rejoin the cluster: still asking"
-
-
-def advertised(agent, name="a"):
-    """Return the host at which `agent` knows the member `name`."""
-    return agent.driver.node.member(name).address.host
 
 
 def collect_events(names):

@@ -6,7 +6,7 @@ import pytest
 from josepy import JWK
 
 from lb.certificates.automatic.client import POLL_INTERVAL
-from tests.integration.lb.certificates.test_orders import SHOP, Site
+from tests.integration.lb.certificates.ordering_site import SHOP, Site
 from tests.integration.lb.daemon.daemon_harness import records
 from tests.support.strict_authority import ProblemError, strict_authority
 

@@ -1,4 +1,4 @@
-"""Helpers that test_bind.py shares with other test modules."""
+"""Asks the kernel where a process listens."""
 
 from contextlib import suppress
 from ipaddress import ip_address

@@ -1,4 +1,4 @@
-"""Helpers that test_responder.py shares with other test modules."""
+"""A load balancer with servers under load, whose agents can leave."""
 
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

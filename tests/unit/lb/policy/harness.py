@@ -1,10 +1,12 @@
 """Runs a `ServerSet` on a fake clock, polling it at every deadline and recording all decisions."""
 
+from gossip.drain.holds import Hold, Kind, Target, with_holds
 from gossip.serf.members import MemberStatus
-from lb.policy.decision import Note
+from gossip.wire.serf_messages import LeaveIntent
+from lb.policy.decision import Change, Decision, Note, PlanStep
 from lb.policy.health import Health
 from lb.policy.inputs import PolicyInputs
-from lb.policy.plan import Registration
+from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.rotation import Cause, ReportedCauses
 from lb.policy.server_set import ServerSet, SettleConfig
 from lb.policy.tracked_server import MemberObservation
@@ -157,3 +159,27 @@ def seeded(*members, **config):
     lb.set.seed([registration(member) for member in members], lb.now)
     lb.poll()
     return lb
+
+
+WEB, NOW = {"svc.web": "80"}, 20.0
+
+
+def held(phase, target=Target("web"), tags=WEB, *, kind=Kind.DEPLOY, since=1, **more):  # noqa: B008
+    return with_holds(tags, [Hold("abc123", kind, phase, since, (target,), **more)])
+
+
+PAGES = {"page_backends": frozenset({"web"})}
+
+
+def leave(balancer, name="a"):
+    balancer.rig.say(LeaveIntent(round(balancer.now), name))
+    balancer.decide()
+
+
+A = Registration("web", "a", "10.0.0.1", 80, 100)
+
+
+def step(before, after, reason):
+    plans = (make_plan(each, PlanConfig(backends=("web", "api"))).plan for each in (before, after))
+    changes = tuple(Change(each.member, reason, "", each.backend) for each in {*before} ^ {*after})
+    return PlanStep(Decision(tuple(after), changes, {}, 0.0, ()), *plans)

@@ -3,16 +3,9 @@
 import pytest
 
 from lb.policy.absent_servers import KEEP_TIME, MAX_SERVERS, AbsentServers
-from lb.policy.decision import Change, Decision, PlanStep, Reason
-from lb.policy.plan import PlanConfig, Registration, make_plan
-
-A = Registration("web", "a", "10.0.0.1", 80, 100)
-
-
-def step(before, after, reason):
-    plans = (make_plan(each, PlanConfig(backends=("web", "api"))).plan for each in (before, after))
-    changes = tuple(Change(each.member, reason, "", each.backend) for each in {*before} ^ {*after})
-    return PlanStep(Decision(tuple(after), changes, {}, 0.0, ()), *plans)
+from lb.policy.decision import Reason
+from lb.policy.plan import Registration
+from tests.unit.lb.policy.harness import A, step
 
 
 def kept(*steps, now=0.0):

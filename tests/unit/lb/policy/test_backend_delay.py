@@ -3,7 +3,7 @@
 import pytest
 
 from lb.policy.traffic.inputs import BackendRules
-from tests.unit.lb.policy.test_ejection import Site
+from tests.unit.lb.policy.judged_site import Site
 
 
 def slow_down(site, servers):

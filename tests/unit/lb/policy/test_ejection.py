@@ -1,102 +1,24 @@
 """Ejection on virtual time: the real policy and error rates, with requests that the test balances."""
 
-from collections import Counter
 from math import inf
-from random import Random
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from gossip.drain.holds import Kind, Phase
 from lb.policy.error_rate import WINDOW
-from lb.policy.rotation import Cause
 from lb.policy.traffic.ejection import BACKOFF, CALM_TIME, PROBATION_TIME, SLOW_TIME
 from lb.policy.traffic.evidence import SILENCE_TIME
 from lb.policy.traffic.findings import Kept
-from lb.policy.traffic.inputs import Affinity, BackendRules, Membership, ProbeResults
-from lb.policy.traffic.judge import Judge
-from lb.policy.traffic.states import Change, State
-from lb.policy.view import AttemptCounters, Check, CheckState, ServerName, WorkerView
-from tests.unit.lb.queries.harness import DOWN, DRAINED, UP, WEB, Balancer
+from lb.policy.traffic.inputs import Affinity, BackendRules
+from lb.policy.traffic.states import Change
+from lb.policy.view import Check, CheckState, ServerName
+from tests.unit.lb.policy.judged_site import POLLS_PER_SECOND, Site
+from tests.unit.lb.queries.harness import DOWN, UP, WEB
 from tests.unit.properties.models import given_choices
 
-POLLS_PER_SECOND = 5
 DAY = 86_400
-
-
-class Site(Balancer):
-    """Sends `rate` requests per second to the servers in rotation, in turn."""
-
-    def __init__(self, count=4, rate=100, seed=0, **options):
-        super().__init__(count, **options)
-        self.judge, self.rules = Judge(self.error_rates), {"web": BackendRules(may_eject=True)}
-        self.rate, self.rng = rate, Random(seed)
-        self.errors, self.latency = {}, {}  # by server: the share of 500s, and the seconds for a response
-        self.cancelled = 0.0  # the share of the requests that clients cancel at once
-        self.changes, self.sent, self.failed = [], 0, 0
-        self._due, self._in_flight = 0.0, []
-        self.run(1)
-
-    @property
-    def ejected(self):
-        return "".join(sorted(name.server for name in self.actions.ejected))
-
-    @property
-    def kept(self):
-        return {name.server: reason for name, reason in self.judge.findings.kept.items()}
-
-    def run(self, seconds):
-        """Return the servers that are ejected after `seconds`."""
-        for _ in range(round(seconds * POLLS_PER_SECOND)):
-            self.rig.now += 1 / POLLS_PER_SECOND
-            self._exchange()
-            self.error_rates.observe(WorkerView(taken_at=self.now, servers=dict(self.views)))
-            membership = Membership.of(self.rig.node)
-            self.judge.observe(self.views, self.decisions.snapshot, dict(self.rules), membership, self.now)
-            self.actions = self.judge.decide(ProbeResults())
-            if events := [each for each in self.actions.events if State.EJECTED in (each.before, each.after)]:
-                self._apply(events)
-        return self.ejected
-
-    def _apply(self, events):
-        self.changes += [event.change for event in events]
-        for event in events:
-            assert event.is_return == (event.evidence is None and event.change is not Change.SUPERSEDED)
-            view, state = self.views[event.server], DRAINED if event.evidence else UP
-            if not view.is_down:
-                self.views[event.server] = replace(view, traffic=state.traffic, health=state.health)
-        self.exclude(Cause.EJECTED, *self.actions.ejected.values())
-
-    def _exchange(self):
-        serving = [name.server for name, view in self.views.items() if view.traffic.gets_requests]
-        started, aborted = Counter(), Counter()
-        self._due += self.rate / POLLS_PER_SECOND
-        while self.sent < self._due:
-            name = serving[self.sent % len(serving)]
-            self.sent += 1
-            started[name] += 1
-            if self.rng.random() < self.cancelled:
-                aborted[name] += 1
-            else:
-                self._in_flight.append((self.now + self.latency.get(name, 0), name))
-        ended = Counter(name for due, name in self._in_flight if due <= self.now)
-        self._in_flight = [each for each in self._in_flight if each[0] > self.now]
-        for full_name, view in self.views.items():
-            name = full_name.server
-            errors = sum(self.rng.random() < self.errors.get(name, 0) for _ in range(ended[name]))
-            self.failed += errors
-            self.views[full_name] = replace(
-                view,
-                requests=view.requests + started[name] - ended[name] - aborted[name],
-                responses=view.responses + ended[name],
-                errors=view.errors + errors,
-                attempts=AttemptCounters(
-                    view.attempts.started + started[name],
-                    client_aborts=view.attempts.client_aborts + aborted[name],
-                ),
-            )
 
 
 def site_that_has_ejected_a(**options):

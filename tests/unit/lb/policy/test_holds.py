@@ -10,14 +10,9 @@ from lb.policy.members import read_member
 from lb.policy.plan import MemberFact, PlanConfig
 from lb.policy.reconciler import UNSEEN_HOLD_TIME
 from lb.policy.view import ServerName, ServerView, Traffic
+from tests.unit.lb.policy.harness import NOW, WEB, held
 from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
 from tests.unit.serf.harness import Rig
-
-WEB, NOW = {"svc.web": "80"}, 20.0
-
-
-def held(phase, target=Target("web"), tags=WEB, *, kind=Kind.DEPLOY, since=1, **more):  # noqa: B008
-    return with_holds(tags, [Hold("abc123", kind, phase, since, (target,), **more)])
 
 
 def decided(views=None, healths=None, **members):

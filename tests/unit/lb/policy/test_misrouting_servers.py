@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from lb.policy.decision import Reason
 from lb.policy.misrouting_servers import CLOSE_TIME, MisroutingServers
-from tests.unit.lb.policy.test_absent_servers import A, step
+from tests.unit.lb.policy.harness import A, step
 
 CONTAINER = replace(A, instance="80")
 

@@ -3,18 +3,10 @@
 import pytest
 
 from gossip.drain.holds import Kind, Phase
-from gossip.wire.serf_messages import LeaveIntent
 from lb.policy.holds import BackendTraits, wanted_states
 from lb.policy.rotation import Cause
+from tests.unit.lb.policy.harness import PAGES, leave
 from tests.unit.lb.queries.harness import DOWN, DRAINED, MAINTENANCE, UP, Balancer
-
-PAGES = {"page_backends": frozenset({"web"})}
-
-
-def leave(balancer, name="a"):
-    balancer.rig.say(LeaveIntent(round(balancer.now), name))
-    balancer.decide()
-
 
 PLANNED = {
     "leave": leave,

@@ -11,13 +11,11 @@ from gossip.serf.effects import (
     PushPullReceived,
     UserEventReceived,
 )
-from gossip.serf.members import MemberStatus, SerfMember
+from gossip.serf.members import MemberStatus
 from gossip.serf.roster import NOTABLE_DEPARTURES
-from gossip.serf.tags import encode_tags
 from gossip.swim.effects import NameConflict
 from gossip.swim.evidence import Evidence, ProbeRecord
 from gossip.wire.address import Address
-from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 from lb.policy.decision import Note, Topic
 from lb.policy.health import Health
@@ -25,15 +23,10 @@ from lb.policy.plan import MappedName, PlanConfig, Registration, Rejection
 from lb.policy.reconciler import RESYNC_INTERVAL, Reconciler
 from lb.policy.rotation import Cause
 from lb.policy.server_set import ServerSet, SettleConfig
-from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, node, reconciler
+from tests.unit.lb.policy.reconciler_harness import BACKEND, CLAIM, member, node, reconciler
 from tests.unit.serf.harness import PORT, Rig, alive, host
 
 WEB_1 = CLAIM.key
-
-
-def member(name="web-1", addr=bytes((10, 0, 0, 9)), **tags):
-    alive = Alive(1, name, addr, 7946, encode_tags(tags or BACKEND), (1, 5, 2, 2, 5, 4))
-    return SerfMember(alive, MemberStatus.ALIVE, 1, 0.0)
 
 
 def members(plan):

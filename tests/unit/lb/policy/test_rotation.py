@@ -18,8 +18,7 @@ from lb.policy.plan import PlanConfig
 from lb.policy.reconciler import Reconciler
 from lb.policy.rotation import Cause, Exclusion, hold_exclusion
 from lb.policy.server_set import ServerSet, SettleConfig
-from tests.unit.lb.policy.reconciler_harness import BACKEND, node, reconciler
-from tests.unit.lb.policy.test_reconciler import member
+from tests.unit.lb.policy.reconciler_harness import BACKEND, member, node, reconciler
 
 A, B = ("a", "web", ""), ("b", "web", "")
 WEB = {"svc.web": "80"}

@@ -9,7 +9,7 @@ from gossip.drain.comparison import Attempts
 from lb.policy.traffic.inputs import Affinity, BackendRules
 from lb.policy.traffic.queues import Queue
 from lb.policy.view import RESPONSE_TIME_WINDOW, AttemptCounters
-from tests.unit.lb.policy.test_ejection import POLLS_PER_SECOND, Site
+from tests.unit.lb.policy.judged_site import POLLS_PER_SECOND, Site
 from tests.unit.lb.queries.harness import UP
 
 QUICK = 0.2

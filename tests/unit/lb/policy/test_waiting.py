@@ -6,7 +6,7 @@ from gossip.drain.holds import FALLBACK_CLAIM, Kind, Phase
 from gossip.wire.serf_messages import LeaveIntent
 from lb.policy.rotation import Cause
 from tests.unit.lb.policy import harness
-from tests.unit.lb.policy.test_holds import held
+from tests.unit.lb.policy.harness import held
 from tests.unit.lb.queries.harness import DOWN, Balancer
 
 WAIT = 10.0

@@ -4,7 +4,7 @@ from gossip.drain import protocol
 from gossip.drain.hold_query import Verdict
 from gossip.drain.holds import Phase
 from lb.queries.drain_progress import IDLE_POLLS, PAGES_LOADING
-from tests.unit.lb.policy.test_page_drains import PAGES, leave
+from tests.unit.lb.policy.harness import PAGES, leave
 from tests.unit.lb.queries.harness import DRAINED, MAINTENANCE, Balancer
 
 

@@ -3,21 +3,9 @@
 import pytest
 
 from lb.haproxy.backend.traits import read_traits
-from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import server_options
-from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.renderer import Renderer
 from lb.policy.holds import BackendTraits
-from tests.unit.lb.render.test_tuning import PLAN, protection
-
-STICKY = {"sticky_cookie": "SRV"}
-WAITS = {"wait_for_server": "30s"}
-
-
-def generated(own, **general):
-    config = RenderConfig(backend={"api": BackendSettings(**own)}, **general)
-    return parse_config(Renderer(config).render(PLAN))
+from tests.unit.lb.render.backend_harness import STICKY, WAITS, generated, protection
 
 
 @pytest.mark.parametrize(

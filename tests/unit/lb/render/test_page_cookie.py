@@ -13,7 +13,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.traffic.inputs import Affinity
-from tests.unit.lb.render.test_affinity import PLAN, WAITS, generated
+from tests.unit.lb.render.backend_harness import PLAN, WAITS, generated
 
 PAGE = {"page_cookie": "p"}
 

@@ -9,7 +9,7 @@ from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.render_config import RenderConfig, with_routes
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import parse_routes
-from tests.unit.lb.render.test_affinity import PLAN, STICKY, WAITS
+from tests.unit.lb.render.backend_harness import PLAN, STICKY, WAITS
 
 LOOP = (
     '{% for line in backend.lines %}\n{% if loop.first %}\n    # Your setting "lines".\n{% endif %}\n'

@@ -8,20 +8,12 @@ from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
-from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer, Protection
 from lb.haproxy.render.render_config import RenderConfig
 from lb.haproxy.render.renderer import Renderer
-from lb.policy.plan import PlanConfig, make_plan
 from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
+from tests.unit.lb.render.backend_harness import PLAN, protection
 from tests.unit.lb.render.sample_configs import ORDINARY, rendered
-
-PLAN = make_plan([], PlanConfig(backends=("web", "api"))).plan
-
-
-def protection(*lines: str, defaults: str = "mode http", **settings) -> Protection:
-    text = f"defaults\n    {defaults}\nbackend nodes\n" + "".join(f"    {line}\n" for line in lines)
-    return ManagedBlockRenderer(text.encode(), ("nodes",), RenderConfig(**settings)).protections["nodes"]
 
 
 @pytest.mark.parametrize(

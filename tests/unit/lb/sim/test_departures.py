@@ -18,8 +18,8 @@ from lb.sim.change_invariants import LAST_SERVER
 from lb.sim.deploy_generator import generate_any
 from lb.sim.roles import BALANCER, COOKIE, WAIT_FOR_SERVER, Cookie, cast, cookie_of
 from lb.sim.routing import RIGHT_SERVICE
-from tests.unit.lb.sim import test_deploys
-from tests.unit.lb.sim.test_invariants import play
+from tests.unit.lb.sim import deploy_scenarios
+from tests.unit.lb.sim.harness import play
 
 SCENARIOS = Path(__file__).with_name("scenarios")
 SEEDS = range(100)
@@ -95,7 +95,7 @@ def test_unknown_cookie_is_rejected_before_the_run():
 
 def test_idle_site_skips_to_its_last_actions_once_its_deploy_has_ended():
     commands = "end-when-idle 2", "gossip-deploy n1 good 8 0 as=v2", (1000.0, "expect-reached v2 0")
-    failure, fleet = play(test_deploys.site(*commands, servers=2, duration=1000.0))
+    failure, fleet = play(deploy_scenarios.site(*commands, servers=2, duration=1000.0))
     assert not fleet.deploys.started_so_far[0].is_running
     assert failure.at < 30
 

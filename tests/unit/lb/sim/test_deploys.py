@@ -5,9 +5,7 @@ from msgspec.structs import replace
 
 from gossip.deploy.outcome import Result
 from gossip.drain import turns
-from gossip.drain.protocol import TAG, VERSION
-from gossip.sim.actions import OperatorCommand
-from gossip.sim.scenario import Scenario, read_scenario
+from gossip.sim.scenario import read_scenario
 from lb.policy import rules
 from lb.policy.holds import HeldServers
 from lb.policy.reconciler import Reconciler
@@ -16,24 +14,11 @@ from lb.queries.server_judge import FreshCheck
 from lb.sim.deploy_generator import HOST_FAULTS, generate_any, generate_deploys
 from lb.sim.deploy_invariants import FRESH_CHECK, NO_DEADLOCK, NO_REQUEST
 from lb.sim.recovery_invariant import RECOVERS
-from lb.sim.roles import BACKEND, BALANCER, OUTLIVES, POOL
 from lb.sim.rollout_invariants import NOT_WIDENED, WITHIN_LIMIT
-from tests.unit.lb.sim.test_invariants import play
+from tests.unit.lb.sim.deploy_scenarios import site
+from tests.unit.lb.sim.harness import play
 
 SEEDS = (2, 5, 161)
-
-
-def site(*commands, servers=3, duration=30.0):
-    """Return a site with the load balancer n0, and `commands` at second 5 or at their own times."""
-    timed = [(5.0, each) if isinstance(each, str) else each for each in commands]
-    acts = [OperatorCommand(at=at, what=what) for at, what in timed]
-    return Scenario(
-        nodes=1 + servers,
-        start="agreed",
-        tags={"n0": BALANCER | {TAG: VERSION}, f"n1..n{servers}": BACKEND | OUTLIVES | {POOL: "web"}},
-        duration=duration,
-        acts=(*acts, OperatorCommand(at=duration, what="expect-deploys ended")),
-    )
 
 
 def everywhere(release, flags=""):

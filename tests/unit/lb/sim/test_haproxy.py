@@ -6,8 +6,8 @@ from lb.policy.health import Health
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.sim.servers import ConnectFailure, Outcome
 from lb.sim.worker_server import WorkerServer
-from tests.unit.lb.sim.test_deploys import site
-from tests.unit.lb.sim.test_invariants import play
+from tests.unit.lb.sim.deploy_scenarios import site
+from tests.unit.lb.sim.harness import play
 
 [SERVER] = make_plan([Registration("web", "web-1", "10.0.0.1", 80, 100)], PlanConfig()).plan.servers
 

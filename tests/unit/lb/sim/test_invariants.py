@@ -3,30 +3,20 @@
 import pytest
 
 from gossip.sim.actions import OperatorCommand, Partition
-from gossip.sim.run import ScenarioRun
 from gossip.sim.scenario import Scenario, read_scenario
 from lb.policy import rules, server_set
 from lb.policy.rules import drain_reason
 from lb.sim.availability import AVAILABILITY, was_avoidable
 from lb.sim.available_servers import AvailableServers, Expectation
 from lb.sim.change_invariants import LAST_SERVER
-from lb.sim.fleet import BalancerFleet
 from lb.sim.generator import generate
 from lb.sim.haproxy import SimulatedRequest
 from lb.sim.roles import BACKEND, BALANCER, CONTAINER_HOST, POOL
 from lb.sim.routing import RIGHT_SERVICE
 from lb.sim.servers import ServerProcess
+from tests.unit.lb.sim.harness import FOUND, play
 
 SEEDS = range(9)
-FOUND = (17, 26, 66, 122, 160, 203, 282, 331, 365, 571, 754, 766, 835, 970, 1128, 1398, 1679)
-"""Seeds that once violated an invariant, or that do so when one of the policy's rules is disabled."""
-
-
-def play(scenario):
-    trial = ScenarioRun(scenario)
-    balancers = BalancerFleet(trial.cluster)
-    trial.cluster.observers.append(balancers)
-    return trial.run().failure, balancers
 
 
 @pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.system) for seed in FOUND)])

@@ -11,8 +11,8 @@ from lb.policy.view import ServerName
 from lb.sim import balancer as simulated
 from lb.sim.clients import Clients
 from lb.sim.fleet import BalancerFleet
-from tests.unit.lb.sim import test_deploys
-from tests.unit.lb.sim.test_waiting import AT, NEVER, balancer_after, order, seeds, site
+from tests.unit.lb.sim import deploy_scenarios
+from tests.unit.lb.sim.waiting_scenarios import AT, NEVER, balancer_after, order, seeds, site
 
 N1 = ServerName("web", "n1")
 POOLS = "web", "web", None, None
@@ -75,7 +75,7 @@ def moved(monkeypatch):
 
 
 def test_sticky_clients_outlast_a_short_outage_only_if_the_removal_waits(moved, monkeypatch):
-    scenario = test_deploys.site("isolate n1 7.5", servers=4, duration=AT + 15)
+    scenario = deploy_scenarios.site("isolate n1 7.5", servers=4, duration=AT + 15)
     balancer_after(scenario)
     assert moved == []
     monkeypatch.setattr(rules, "SESSION_TIME", rules.VANISHED_TIME)

@@ -13,7 +13,7 @@ from lb.sim.deploys import SOAK_TIME
 from lb.sim.fleet import BalancerFleet
 from lb.sim.haproxy import SimulatedRequest
 from lb.sim.roles import SHUTDOWN_SESSIONS
-from tests.unit.lb.sim.test_deploys import site
+from tests.unit.lb.sim.deploy_scenarios import site
 
 OLD = "n1", "web", ""
 ADMIT_AT = 5.0

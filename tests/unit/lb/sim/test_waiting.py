@@ -5,41 +5,20 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from gossip.sim.actions import Crash, LeaveCluster, OperatorCommand
+from gossip.sim.actions import Crash, LeaveCluster
 from gossip.sim.network import Conditions
 from gossip.sim.run import ScenarioRun
-from gossip.sim.scenario import Scenario
 from lb.policy import rules
 from lb.policy.traffic.identity import UnverifiedServers
 from lb.sim.availability import AVAILABILITY
 from lb.sim.deploy_generator import generate_any
 from lb.sim.fleet import BalancerFleet
 from lb.sim.haproxy import ABANDONED, SimulatedHAProxy
-from lb.sim.roles import BACKEND, BALANCER, POOL, WAIT_FOR_SERVER, is_balancer
+from lb.sim.roles import is_balancer
 from lb.sim.routing import NOT_LEAVING, OWN_APPLICATION
-from tests.unit.lb.sim import test_deploys
-from tests.unit.lb.sim.test_invariants import play
-
-AT, WAIT, NEVER = 8.0, 10.0, 100_000
-WAITS = {WAIT_FOR_SERVER: f"{WAIT:g}s"}
-
-
-def order(after, what):
-    return OperatorCommand(at=round(AT + after, 2), what=what)
-
-
-def site(*acts, pools=("web", "api"), **settings):
-    """Return a site with the load balancer n0, and a server for each of `pools`. None is only a member."""
-    servers = {f"n{number}": BACKEND | {POOL: pool} for number, pool in enumerate(pools, 1) if pool}
-    return Scenario(
-        nodes=1 + len(pools),
-        start="agreed",
-        retry_interval=5.0,
-        tags={"n0": BALANCER | WAITS} | servers,
-        duration=max(act.at for act in acts) + 2 * WAIT,
-        acts=tuple(sorted(acts, key=lambda act: act.at)),
-        **settings,
-    )
+from tests.unit.lb.sim import deploy_scenarios
+from tests.unit.lb.sim.harness import play
+from tests.unit.lb.sim.waiting_scenarios import AT, NEVER, WAIT, WAITS, balancer_after, order, seeds, site
 
 
 def exchange(seed):
@@ -63,16 +42,6 @@ def exchange(seed):
 def with_waits(scenario):
     tags = {names: each | WAITS if is_balancer(each) else each for names, each in scenario.tags.items()}
     return replace(scenario, tags=tags)
-
-
-def balancer_after(scenario):
-    failure, fleet = play(scenario)
-    assert failure is None, failure.detail
-    return fleet.by_host["n0"]
-
-
-def seeds(quick, total):
-    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(quick, total))]
 
 
 def crashes(*, is_silent=False):
@@ -144,7 +113,7 @@ def test_a_leaving_server_gets_no_waiting_request(monkeypatch):
 
 
 def test_a_leaving_server_gets_no_request_from_a_sticky_client():
-    scenario = with_waits(test_deploys.site(servers=2, duration=AT + 5))
+    scenario = with_waits(deploy_scenarios.site(servers=2, duration=AT + 5))
     run = ScenarioRun(replace(scenario, acts=(LeaveCluster(at=AT, node="n1", drain=5.0),)))
     fleet, requests = BalancerFleet(run.cluster), []
 
@@ -160,7 +129,7 @@ def test_a_leaving_server_gets_no_request_from_a_sticky_client():
 
 
 def test_a_deploy_on_the_only_host_fails_no_request():
-    scenario = test_deploys.site("gossip-deploy n1 good 1 1", (20, "expect-deploys succeeded"), servers=1)
+    scenario = deploy_scenarios.site("gossip-deploy n1 good 1 1", (20, "expect-deploys succeeded"), servers=1)
     balancer = balancer_after(with_waits(scenario))
     assert balancer.waited > 0
     assert balancer.clients.undelivered == 0

@@ -6,7 +6,7 @@ import pytest
 
 from lb.cli.format_status import format_status, read_status
 from tests.support.paths import ROOT
-from tests.unit.lb.status.test_model import example
+from tests.unit.lb.status.examples import example
 
 RELEASE = ROOT / "tests/compat/released/e339ba1/balancer.json"
 STATUS = example(json.loads(RELEASE.read_text())["json"]["status"])

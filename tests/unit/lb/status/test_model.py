@@ -14,11 +14,10 @@ from lb.status.model import HoldEventRow, HoldRow
 from lb.status.server_history import ServerState
 from tests.support.paths import ROOT
 from tests.tools.openapi_schemas import FILE, generated_file
+from tests.unit.lb.status.examples import example
 
 SCHEMAS = json.loads(FILE.read_text())["components"]["schemas"]
 RELEASES = sorted((ROOT / "tests/compat/released").glob("*/balancer.json"))
-EXAMPLES = {"str": "ok", "int": 1, "float": 1.0, "bool": False}
-MAPS = ("kept_servers", "drifted", "refused", "failed_balancers", "counts")
 
 
 def test_the_openapi_schemas_are_generated_from_the_types():
@@ -41,17 +40,6 @@ def test_a_schema_lists_the_values_of_its_enum(schema, key, values):
 @pytest.mark.parametrize(("row", "body"), [(HoldRow, HoldOverview), (HoldEventRow, HoldEvent)])
 def test_holds_have_the_same_keys_as_in_the_agents_overview(row, body):
     assert set(row.__struct_fields__) == set(body._fields)
-
-
-def example(shape, key=""):
-    """Return a value with a shape that `tests.compat.surface` has recorded."""
-    if isinstance(shape, str):
-        return EXAMPLES[shape]
-    if not shape:
-        return {} if key in MAPS else None
-    if "list of" in shape:
-        return [example(shape["list of"])] if shape["list of"] else []
-    return example(shape["each"]) if "each" in shape else {k: example(v, k) for k, v in shape.items()}
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.parent.name)

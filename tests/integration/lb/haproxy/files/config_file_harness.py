@@ -1,4 +1,4 @@
-"""Helpers that test_config_file.py shares with other test modules."""
+"""Makes a file operation fail."""
 
 import os
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Helpers that test_applier.py shares with other test modules."""
+"""Builds and runs a `ConfigApplier` for a real HAProxy."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""Helpers that test_external_changes.py shares with other test modules."""
+"""Reloads and commands HAProxy as an operator would, without gossip-lb."""
 
 import trio
 

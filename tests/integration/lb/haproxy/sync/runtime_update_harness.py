@@ -1,4 +1,4 @@
-"""Helpers that test_runtime_update.py shares with other test modules."""
+"""Finds out which servers a real HAProxy has, and which of them respond."""
 
 import trio
 

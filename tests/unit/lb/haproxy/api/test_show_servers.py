@@ -3,11 +3,11 @@
 import pytest
 
 from lb.haproxy.api.command_socket import HAProxyError
-from lb.haproxy.api.server_table import ServerTable, _parse_backends
 from lb.haproxy.api.show_servers import AdminState, parse_table
 from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
 from lb.policy.view import ServerName
+from tests.unit.lb.haproxy.api.server_rows import row, worker
 
 COLUMNS = (
     "# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_iweight "
@@ -17,16 +17,8 @@ COLUMNS = (
 )
 
 
-def row(name: str, host: str, port: int, admin: int = 0) -> str:
-    return f"3 web 7 {name} {host} 2 {admin} 100 100 5 6 3 4 6 0 0 1 - {port} - 0 0 - - 0"
-
-
 def table(*rows: str) -> str:
     return "\n".join(("1", COLUMNS, *rows)) + "\n\n"
-
-
-def worker(*rows: str) -> ServerTable:
-    return ServerTable("Pid: 1", _parse_backends(["".join(f"{each}\n" for each in rows)], {}), None)
 
 
 def config(*servers: str) -> ParsedConfig:

@@ -9,7 +9,7 @@ from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.sync.admin_state_rules import initial_states, interrupted, notable_states, required_commands
 from lb.haproxy.sync.worker_record import WorkerRecord
 from lb.policy.view import ServerName
-from tests.unit.lb.haproxy.api.test_show_servers import row, worker
+from tests.unit.lb.haproxy.api.server_rows import row, worker
 
 A, B, C = NAMES = tuple(ServerName("web", name) for name in "abc")
 READY, DRAIN, MAINT = AdminState.READY, AdminState.DRAIN, AdminState.MAINT
