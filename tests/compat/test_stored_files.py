@@ -6,7 +6,6 @@ Each file in `files/` was written by the commit in its name. See files/README.md
 import json
 import os
 import shutil
-import subprocess
 import tomllib
 from pathlib import Path
 
@@ -37,6 +36,7 @@ from lb.peers.cache import read_peer_cache
 from lb.peers.drain_store import DrainStore
 from lb.policy.plan import PlanConfig, Registration, make_plan
 from lb.policy.view import ServerName
+from tests.support import haproxy_program
 from tests.support.releases import RELEASES, releases_since
 
 FILES = Path(__file__).parent / "files"
@@ -302,5 +302,5 @@ def test_stored_template_renders_every_server(version, tmp_path):
     assert b"\n    server web-1 10.0.0.1:8080 id 1148295930 weight 100 check" in rendered
     path = tmp_path / "haproxy.cfg"
     path.write_bytes(rendered)
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    done = haproxy_program.check(path)
     assert done.returncode == 0, done.stderr

@@ -9,9 +9,9 @@ import pytest
 from packaging.version import Version
 
 from gossip.version import RELEASE, VERSION_FILE, build, commit_of, version_of
+from tests.support.http_client import urlopen
 from tests.support.isolation import free_block
 from tests.support.paths import ROOT
-from tests.support.urls import urlopen
 from tests.support.waiting import TIMEOUT, accepts_connections, eventually
 
 pytestmark = pytest.mark.needs("git", "dpkg")

@@ -21,20 +21,19 @@ import socket
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from functools import partial
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, Self
 
 from gossip.errors import GossipError
 from gossip.ipc.client import Client
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord, identify
-from tests.support import forked
+from tests.support import forked, haproxy_program
 from tests.support.agents import OURS
+from tests.support.http_client import request, urlopen
 from tests.support.isolation import free_block
 from tests.support.load import HTTP_PORT, Load, Traffic, browsers
-from tests.support.urls import urlopen
 from tests.support.waiting import accepts_connections, eventually
 
 BALANCER = (sys.executable, "-m", "lb")
@@ -169,10 +168,9 @@ class Host(Member):
 
     def _responds(self) -> bool:
         """Return whether the application sends an HTTP response, with any status."""
-        connection = HTTPConnection(self.address, APPLICATION_PORT, timeout=TIMEOUT)
-        with closing(connection), suppress(OSError):
-            connection.request("HEAD", "/healthz", headers={"Host": self.env.get("HTTPS_HOST", self.address)})
-            return bool(connection.getresponse().status)
+        headers = {"Host": self.env.get("HTTPS_HOST", self.address)}
+        with suppress(OSError):
+            return bool(request((self.address, APPLICATION_PORT), "/healthz", headers, method="HEAD").status)
         return False
 
     def signal_application(self, number: signal.Signals) -> None:
@@ -296,7 +294,7 @@ class Balancer(Member):
 
     def start_haproxy(self) -> None:
         """Start HAProxy until it runs, as systemd does. haproxy.cfg may be briefly invalid."""
-        command = ["haproxy", "-W", "-S", f"{self.folder}/m", "-f", str(self.config)]
+        command = haproxy_program.command_line(self.config, master_socket=self.folder / "m")
 
         def runs() -> bool:
             if self.haproxy is None or self.haproxy.poll() is not None:

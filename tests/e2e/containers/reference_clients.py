@@ -1,15 +1,14 @@
 """Clients of the reference site: a browser that verifies certificates, a WebSocket, and a constant load."""
 
-import http.client
 import select
 import socket
 import ssl
 from collections.abc import Mapping
-from contextlib import closing
 
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, Event, Request, TextMessage
 
+from tests.support.http_client import request
 from tests.support.load import Http, Load, Traffic
 from tests.support.waiting import NotReadyError
 
@@ -34,11 +33,8 @@ class Browser:
 
     def get(self, host: str, *, tls: bool = True, headers: Mapping[str, str] = {}) -> tuple[int, str]:
         """Request the home page on a new connection, and return the status and the body."""
-        with closing(http.client.HTTPConnection(host)) as connection:
-            connection.sock = self.connect(host, tls=tls)
-            connection.request("GET", "/", headers=dict(headers))
-            with connection.getresponse() as response:
-                return response.status, response.read().decode().strip()
+        response = request((host, 80), headers=headers, over=self.connect(host, tls=tls))
+        return response.status, response.text.strip()
 
     def load(self, *, tls: bool = True, max_in_flight: int = 10) -> Load:
         """Return a load of `RATE` requests per second to the shop. Half of them reuse connections."""

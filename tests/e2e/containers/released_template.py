@@ -6,8 +6,8 @@ from pathlib import Path
 
 from tests.e2e.containers.engine import ROOT, Address
 from tests.support.certificates import client_context, issue, write_like_certbot
+from tests.support.http_client import urlopen
 from tests.support.releases import LAST_RELEASE
-from tests.support.urls import urlopen
 
 HTTPS_SETTINGS = '[lb.https]\ncertificates = "/etc/letsencrypt/live"\nlisten = [":8443"]\nredirect = false\n'
 _NAME = "shop.example.com"

@@ -4,8 +4,8 @@ import json
 from http.client import HTTPException
 
 from tests.e2e.containers.engine import Address, ComposeSite
+from tests.support.http_client import urlopen
 from tests.support.load import Http, Load, Traffic
-from tests.support.urls import urlopen
 
 REQUESTS_PER_SERVER = 3
 """If no other server appears in this many responses per server, no other server is in rotation."""

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.containers.engine import Container, EngineError, docker
 from tests.e2e.containers.site import get
 from tests.e2e.containers.supervision_harness import is_ready, requests_at_servers
-from tests.support.urls import urlopen
+from tests.support.http_client import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]

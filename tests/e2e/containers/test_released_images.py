@@ -24,8 +24,8 @@ from tests.e2e.containers.released_template import (
 )
 from tests.e2e.containers.site import is_served_by, names
 from tests.e2e.containers.soak_harness import report
+from tests.support.http_client import urlopen
 from tests.support.releases import LAST_VERSION
-from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1200)]

@@ -11,7 +11,7 @@ import yaml
 from tests.e2e.containers.engine import BUILD_TIMEOUT, ROOT, ComposeSite, Images, docker
 from tests.e2e.containers.load import requests
 from tests.e2e.containers.site import is_served_by, names
-from tests.support.urls import urlopen
+from tests.support.http_client import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(900)]

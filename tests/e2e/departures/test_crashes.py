@@ -10,9 +10,9 @@ import pytest
 
 from tests.e2e.departures.grid import Cell, Cookie, Departure
 from tests.e2e.departures.trial import Trial
+from tests.support.http_client import urlopen
 from tests.support.load import REQUEST_TIMEOUT
 from tests.support.site import TIMEOUT
-from tests.support.urls import urlopen
 
 pytestmark = [pytest.mark.soak, pytest.mark.haproxy, pytest.mark.timeout(3600)]
 

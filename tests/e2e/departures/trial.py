@@ -14,9 +14,9 @@ from urllib.request import Request
 
 from tests.e2e.departures.grid import Cell, Cookie, Departure, haproxy_folder
 from tests.support.agents import OURS
+from tests.support.http_client import urlopen
 from tests.support.load import HTTP_PORT, MAX_STALL, REQUEST_TIMEOUT, Exchange, Http, Load, Traffic
 from tests.support.site import APPLICATION_PORT, TIMEOUT, Balancer, Flags, Host, Site
-from tests.support.urls import urlopen
 from tests.support.waiting import Retry, accepts_connections, eventually
 
 APPLICATION = str(Path(__file__).with_name("application.py"))

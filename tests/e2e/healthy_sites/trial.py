@@ -8,7 +8,6 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,9 +20,10 @@ from tests.e2e.lb.lost_hosts import change_cut
 from tests.e2e.lb.namespace import scenario_main
 from tests.support.agents import OURS
 from tests.support.certificates import ROOT_CA, client_context
+from tests.support.http_client import request
 from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, REQUEST_TIMEOUT, Http, Traffic
 from tests.support.paths import ROOT
-from tests.support.site import BALANCER, TIMEOUT
+from tests.support.site import BALANCER
 from tests.support.waiting import WaitTimeoutError, eventually
 
 VERSION_0_10, VERSION_0_11 = "f3d4ed0", "76e3c7a"
@@ -259,14 +259,10 @@ class Trial:
 
 def _responds(address, port, path):
     """Unlike a bare connection, this request does not count as an unfinished connection."""
-    connection = HTTPConnection(address, port, timeout=TIMEOUT)
     try:
-        connection.request("GET", path, headers={"Host": HOST_NAME})
-        return connection.getresponse().status < 400
+        return request((address, port), path, {"Host": HOST_NAME}).status < 400
     except OSError:
         return False
-    finally:
-        connection.close()
 
 
 if __name__ == "__main__":

@@ -8,8 +8,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 from signal import SIGHUP
 
@@ -20,6 +18,7 @@ from lb.certificates.automatic.scheduler import DAY
 from lb.certificates.automatic.storage import Storage
 from tests.e2e.https.manual import API, SHOP
 from tests.support.certificates import client_context
+from tests.support.http_client import request
 from tests.support.isolation import free_block
 from tests.support.strict_authority import StrictAuthority, strict_authority
 from tests.support.waiting import TIMEOUT, NotReadyError, eventually
@@ -44,9 +43,7 @@ class Balancer:
     def _fetch(self, name: str, path: str) -> str:
         if name not in self.dns:
             raise ConnectionRefusedError("connection refused")
-        with closing(HTTPConnection(self.address, HTTP_PORT, timeout=TIMEOUT)) as connection:
-            connection.request("GET", path, headers={"Host": name})
-            return connection.getresponse().read().decode()
+        return request((self.address, HTTP_PORT), path, {"Host": name}).text
 
     def start(self, *names: str) -> None:
         settings = {

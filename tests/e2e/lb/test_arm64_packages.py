@@ -10,10 +10,10 @@ import pytest
 
 from gossip.version import build
 from tests.support.agents import OURS, SERF
+from tests.support.http_client import urlopen
 from tests.support.load import HTTP_PORT
 from tests.support.paths import ROOT
 from tests.support.site import APPLICATION_PORT, STATIC
-from tests.support.urls import urlopen
 from tests.support.waiting import TIMEOUT, eventually
 
 pytestmark = [

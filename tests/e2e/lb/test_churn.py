@@ -2,12 +2,12 @@
 
 import re
 import time
-from contextlib import ExitStack, closing
-from http.client import HTTPConnection
+from contextlib import ExitStack
 
 import pytest
 
 from tests.e2e.lb.outages import in_private_network, packet_loss, start_host
+from tests.support.http_client import request
 from tests.support.load import HTTP_PORT, REQUEST_TIMEOUT, Http, Traffic
 from tests.support.site import TIMEOUT, Site
 from tests.support.waiting import eventually
@@ -28,10 +28,8 @@ def configured(balancer):
 
 def visit(balancer, cookie=""):
     """Return the name of the host that responds, and the client's cookie."""
-    with closing(HTTPConnection(balancer.address, HTTP_PORT, timeout=TIMEOUT)) as connection:
-        connection.request("GET", "/name", headers={"Cookie": cookie})
-        response = connection.getresponse()
-        return response.read().decode(), response.getheader("Set-Cookie", cookie).partition(";")[0]
+    response = request((balancer.address, HTTP_PORT), "/name", {"Cookie": cookie})
+    return response.text, response.headers.get("Set-Cookie", cookie).partition(";")[0]
 
 
 def return_after_outage(folder):

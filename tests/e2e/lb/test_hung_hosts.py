@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.lb.host_failures import Case, Fault, run_alone
+from tests.support.http_client import urlopen
 from tests.support.load import HTTP_PORT, Http, Traffic
 from tests.support.site import STATIC
-from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.haproxy

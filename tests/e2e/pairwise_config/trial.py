@@ -35,9 +35,10 @@ from tests.e2e.pairwise_config.program import (
     write_files,
 )
 from tests.e2e.pairwise_config.values import KEY
+from tests.support import haproxy_program
 from tests.support.forked import Forked, Process, ask, enter, is_ours
+from tests.support.http_client import urlopen
 from tests.support.netns import Namespaces, run
-from tests.support.urls import urlopen
 from tests.support.waiting import WaitTimeoutError, eventually
 
 TIMEOUT = 120.0
@@ -229,7 +230,9 @@ class Trial:
             return
         self._until(self.target.exists, "haproxy's file")
         master = settings_of(self.lb, "lb.master_socket", "/run/haproxy/master.sock")
-        self.lb.host.start("haproxy", "haproxy", "-W", "-S", f"{master},mode,600", "-f", str(self.target))
+        self.lb.host.start(
+            "haproxy", *haproxy_program.command_line(self.target, master_socket=f"{master},mode,600")
+        )
 
     def _until(self, condition: Callable[[], object], what: str) -> None:
         """Wait for `condition`, and fail early if either program exits or logs an error."""

@@ -15,8 +15,8 @@ from lb.peer_group import peer_balancers
 from tests.integration.agent.churn_harness import add_departures, count_reads
 from tests.integration.agent.harness import running
 from tests.integration.agent.http.web import ask
+from tests.support.http_client import urlopen
 from tests.support.isolation import free_block
-from tests.support.urls import urlopen
 from tests.support.waiting import TIMEOUT
 from tests.unit.swim.harness import alive
 

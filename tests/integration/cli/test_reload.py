@@ -14,9 +14,9 @@ import pytest
 from gossip.agent.config.cross_checks import config_warnings
 from gossip.agent.config.settings import AgentConfig
 from tests.support.agents import OURS
+from tests.support.http_client import urlopen
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
-from tests.support.urls import urlopen
 from tests.support.waiting import eventually
 
 

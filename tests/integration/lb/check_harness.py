@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually_async
 
@@ -17,8 +18,7 @@ def failures(lines: list[str]) -> list[str]:
 
 @contextmanager
 def haproxy(site: HAProxySite, *configs: Path, prefix: Sequence[str] = ()) -> Iterator[None]:
-    files = [word for config in configs for word in ("-f", str(config))]
-    command = [*prefix, "haproxy", "-W", "-S", str(site.sockets.master), *files]
+    command = [*prefix, *haproxy_program.command_line(*configs, master_socket=site.sockets.master)]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as running:
         try:
             trio.run(eventually_async, site.haproxy.processes)  # the master's socket comes after the worker's

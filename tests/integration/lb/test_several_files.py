@@ -12,6 +12,7 @@ from lb.haproxy.config.includes import FileSet, read_file_set
 from lb.haproxy.process.inspection import files_read_by
 from tests.integration.lb.log_events import logged
 from tests.integration.lb.run_harness import balancing
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.support.waiting import eventually_async
 
@@ -35,8 +36,8 @@ FLAGS = {"listen": (), "stats_bind": None, "backends": ("nodes",), "start_haprox
 @asynccontextmanager
 async def reading(site: HAProxySite, *paths: Path, more: Sequence[str] = ()) -> AsyncIterator[None]:
     """Run a HAProxy that reads `paths` in this order, with `more` options."""
-    options = [*more, *(word for path in paths for word in ("-f", str(path)))]
-    supervisor = site.supervisor(["haproxy", "-W", "-db", "-S", str(site.sockets.master), *options])
+    command = haproxy_program.command_line(*paths, master_socket=site.sockets.master, options=["-db", *more])
+    supervisor = site.supervisor(command)
     async with trio.open_nursery() as nursery:
         await nursery.start(supervisor.run)
         await eventually_async(site.haproxy.processes)
@@ -141,8 +142,7 @@ async def test_file_with_a_program_section_gets_servers(
     """The Data Plane API is often started this way. HAProxy accepts the section only with -W."""
     with_program = site.config.parent / "z.cfg"
     with_program.write_text("program api\n    command sleep 60\n")
-    command = ["haproxy", "-W", "-c", "-f", str(head), "-f", str(site.config.parent)]
-    if (await trio.run_process(command, check=False, capture_stderr=True)).returncode:
+    if haproxy_program.check(head, site.config.parent, options=["-W"]).returncode:
         pytest.skip("THIS HAPROXY HAS NO PROGRAMS: 3.3 dropped them")
     async with reading(site, head, site.config.parent), balancing(site, **FLAGS) as scene:
         await scene.join_server("a", 1)

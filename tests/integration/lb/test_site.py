@@ -21,6 +21,7 @@ from lb.certificates.thumbprints import acme_thumbprint
 from lb.cli import run as gossip_lb
 from lb.haproxy.config.pages import MAX_PAGE_BYTES
 from tests.integration.lb.run_harness import Balanced, balancing
+from tests.support import http_client
 from tests.support.certificates import issue, write_like_certbot
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import accepts_connections, eventually_async
@@ -88,15 +89,15 @@ def _connect(port: int, host: str, source: str, protocol: str, preamble: bytes =
 async def get(
     port: int, host: str, path: str = "/", *, tls=False, source=CLIENT, headers=(), preamble=b""
 ) -> Response:
-    def request() -> Response:
-        connection = http.client.HTTPConnection(host)
-        with _connect(port, host, source, "http/1.1" if tls else "", preamble) as connection.sock:
-            certificate = connection.sock.getpeercert(binary_form=True) if tls else None
-            connection.request("GET", path, headers=dict(headers))
-            with connection.getresponse() as response:
-                return Response(response.status, response.headers, response.read(), certificate)
+    def send() -> Response:
+        with _connect(port, host, source, "http/1.1" if tls else "", preamble) as connection:
+            certificate = connection.getpeercert(binary_form=True) if tls else None
+            response = http_client.request(
+                (HOST, port), path, {"Host": host, **dict(headers)}, over=connection
+            )
+            return Response(*response, certificate)
 
-    return await trio.to_thread.run_sync(request)
+    return await trio.to_thread.run_sync(send)
 
 
 async def until_status(status: int, *request, **options) -> None:

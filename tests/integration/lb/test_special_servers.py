@@ -2,21 +2,21 @@
 
 import re
 import ssl
-from contextlib import ExitStack, closing
-from http.client import HTTPConnection
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 
 import pytest
 
 from tests.integration.lb.haproxy.configured_site import ConfiguredSite
+from tests.support import haproxy_program
 from tests.support.certificates import ROOT_CA, authority, issue
-from tests.support.exchanges.player import haproxy_version
+from tests.support.http_client import request
 from tests.support.load import HTTP_PORT
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
 from tests.support.site import Site
-from tests.support.waiting import TIMEOUT, accepts_connections, eventually
+from tests.support.waiting import accepts_connections, eventually
 
 pytestmark = pytest.mark.haproxy
 
@@ -73,9 +73,7 @@ def advertise(balancer, *ports):
 
 
 def status_of(balancer, path="/", **headers):
-    with closing(HTTPConnection(balancer.address, HTTP_PORT, timeout=TIMEOUT)) as connection:
-        connection.request("GET", path, headers=headers)
-        return connection.getresponse().status
+    return request((balancer.address, HTTP_PORT), path, headers).status
 
 
 def test_server_without_an_agent_serves_alone_and_next_to_a_member(balancer, serve):
@@ -107,7 +105,7 @@ def test_https_for_grpc_negotiates_http_2(balancer, tmp_path):
             f"frontend h2\n mode http\n bind {HOST}:{other.port} ssl crt {tmp_path}/h2.pem alpn h2\n"
             " http-request return status 204 if { fc_http_major 2 }\n"
         )
-        other.run(["haproxy", "-db", "-f", tmp_path / "h2.cfg"], other.port)
+        other.run(haproxy_program.command_line(tmp_path / "h2.cfg"), other.port)
         apply(balancer, HTTPS.replace('"]', ' alpn h2"]') + 'health_check = ""')
         advertise(balancer, f"{HOST}:{other.port}")
         eventually(lambda: status_of(balancer) == 204, what=balancer.status)
@@ -118,7 +116,7 @@ def test_large_headers_pass_in_both_directions(balancer, serve):
         return status_of(balancer, Padding=LARGE), status_of(balancer, "/large")
 
     advertise(balancer, serve())
-    version = tuple(map(int, haproxy_version().split(".")))
+    version = tuple(map(int, haproxy_program.version().split(".")))
     too_large = 431 if version >= (3, 2) else 400
     eventually(lambda: statuses() == (too_large, 502), what=statuses)
     apply(balancer, LARGE_HEADERS)

@@ -13,6 +13,7 @@ from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import ConfigRenderer, Renderer
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
+from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.unit.lb.render.sample_configs import DEFAULTS
 
@@ -70,11 +71,8 @@ def built_in(site: HAProxySite) -> ConfigRenderer:
 
 async def status(site: HAProxySite, method: str) -> str:
     """Send one request and return the status code."""
-    stream = await trio.open_tcp_stream(HOST, site.port)
-    async with stream:
-        request = f"{method} / HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
-        await stream.send_all(request.encode())
-        return b"".join([part async for part in stream]).decode().split()[1]
+    response = await request_async((HOST, site.port), headers={"Content-Length": "0"}, method=method)
+    return str(response.status)
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,7 @@
 
 from collections.abc import Callable
 
-import trio
-
+from tests.support.http_client import encode_request, exchange_async
 from tests.support.real_haproxy import HOST, HAProxySite
 
 OWN = """# since 2019
@@ -33,7 +32,4 @@ def write(site: HAProxySite, change: Callable[[str], str] = str) -> bytes:
 
 async def get(site: HAProxySite, path: str = "/") -> str:
     """Send one request and return the response."""
-    stream = await trio.open_tcp_stream(HOST, site.port)
-    async with stream:
-        await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
-        return b"".join([part async for part in stream]).decode()
+    return (await exchange_async((HOST, site.port), encode_request(path))).decode()

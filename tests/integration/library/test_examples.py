@@ -6,16 +6,15 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection
+from contextlib import contextmanager
 
 import pytest
 
 import gossip
 from tests.integration.library.harness import TIMEOUT
 from tests.support.agents import OURS
+from tests.support.http_client import request, urlopen
 from tests.support.paths import ROOT
-from tests.support.urls import urlopen
 from tests.support.waiting import accepts_connections, eventually
 
 EXAMPLES = ROOT / "examples"
@@ -72,10 +71,8 @@ def test_django_view_lists_members_in_two_workers_across_a_restart_of_the_agent(
     gunicorn = [sys.executable, "-m", "gunicorn", "--chdir", str(EXAMPLES), "--bind", f"{agent.host}:8000"]
 
     def get():
-        with closing(HTTPConnection(agent.host, 8000, timeout=TIMEOUT)) as connection:
-            connection.request("GET", "/members")
-            response = connection.getresponse()
-            return response.status, json.load(response)
+        response = request((agent.host, 8000), "/members")
+        return response.status, json.loads(response.body)
 
     def assert_both_workers_list(name, tags):
         _, first = get()

@@ -1,12 +1,12 @@
 """The data path's benchmark runs its files in real HAProxy, and takes its ratios within a round."""
 
 from contextlib import ExitStack
-from urllib.request import urlopen
 
 import pytest
 
 from benchmarks import data_path
 from benchmarks.data_path import HOST, PEER
+from tests.support.http_client import urlopen
 from tests.support.real_haproxy import free_port
 from tests.support.waiting import TIMEOUT
 

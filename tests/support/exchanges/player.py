@@ -16,6 +16,7 @@ from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import Backend, Plan, Server
+from tests.support import haproxy_program
 from tests.support.exchanges.peers import Http1, Http2
 from tests.support.exchanges.table import COLUMNS, ROWS, SCRIPTS, SETUPS, Exchange, names_in, path_of
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
@@ -25,11 +26,6 @@ HALF = b"half a body"
 LENGTH = ("content-length", str(2 * len(HALF)))
 QUIET_TIME = 0.08
 """Seconds without a change after which the counters of a step are recorded."""
-
-
-def haproxy_version() -> str:
-    number = subprocess.check_output(["haproxy", "-v"], text=True).split()[2]
-    return ".".join(number.split(".")[:2])
 
 
 class Proxy(ExitStack):
@@ -58,8 +54,8 @@ class Proxy(ExitStack):
         site.config.write_bytes(renderer.render(Plan((Backend("web", tuple(servers)),))))
         site.sockets.state_file.write_text("1\n")
         (site.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
-        command = ["haproxy", "-q", "-db", "-f", site.config]
-        self.callback(self.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL)).kill)
+        command = haproxy_program.command_line(site.config, options=["-q"])
+        self.enter_context(haproxy_program.running(command, stdout=subprocess.DEVNULL))
         eventually(lambda: accepts_connections(HOST, site.port))
         eventually(self._responds)  # the admin socket opens after the port
 
@@ -284,7 +280,7 @@ class Player(ExitStack):
 
 
 def record():
-    with path_of(haproxy_version()).open("w", buffering=1) as file:
+    with path_of(haproxy_program.version()).open("w", buffering=1) as file:
         for setup in SETUPS:
             with TemporaryDirectory() as directory, Proxy(Path(directory), setup) as proxy:
                 proxy.start()

@@ -7,10 +7,11 @@ that no result depends on the phase of the checks. It never retries a connection
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection, HTTPException
+from contextlib import contextmanager
+from http.client import HTTPException
 from threading import Event
 
+from tests.support.http_client import request
 from tests.support.load import Exchange, Load, Traffic
 
 NOTICE_TIME = 20
@@ -45,13 +46,10 @@ class Provider:
                 confirmed_at = time.monotonic()
 
     def _check(self, address: str) -> bool:
-        with closing(HTTPConnection(address, self._port, CHECK_TIMEOUT)) as connection:
-            try:
-                connection.request("GET", "/healthz")
-                with connection.getresponse() as response:
-                    return response.status == 200
-            except (OSError, HTTPException):
-                return False
+        try:
+            return request((address, self._port), "/healthz", timeout=CHECK_TIMEOUT).status == 200
+        except (OSError, HTTPException):
+            return False
 
 
 @contextmanager

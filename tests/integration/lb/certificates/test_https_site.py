@@ -4,7 +4,6 @@ import http.client
 import json
 import socket
 import ssl
-from contextlib import closing
 from functools import partial
 
 import pytest
@@ -15,6 +14,7 @@ from lb.cli import run as gossip_lb
 from tests.integration.lb.certificates.harness import started
 from tests.integration.lb.run_harness import balancing
 from tests.support.certificates import Issued, client_context, issue, write_like_certbot
+from tests.support.http_client import request
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
@@ -36,11 +36,7 @@ async def is_served(port: int, host: str | None, issued: Issued) -> bool:
 
 
 def response_headers(port: int) -> http.client.HTTPMessage:
-    with closing(http.client.HTTPConnection(SHOP)) as connection:
-        connection.sock = _connect(port, SHOP)
-        connection.request("GET", "/")
-        with connection.getresponse() as response:
-            return response.headers
+    return request((SHOP, 80), over=_connect(port, SHOP)).headers
 
 
 async def test_each_host_gets_its_best_certificate(site: HAProxySite, tmp_path) -> None:

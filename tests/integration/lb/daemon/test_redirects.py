@@ -21,6 +21,7 @@ from tests.integration.lb.certificates.harness import store_certificate
 from tests.integration.lb.daemon.daemon_harness import records, request, second_balancer, second_site
 from tests.integration.lb.run_harness import Balanced, agent_config, balancing, lb_config
 from tests.support.certificates import ROOT_CA, authority, client_context, issue
+from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import eventually_async
 
@@ -58,11 +59,10 @@ class Balancer:
         acme = {"acme_email": "ops@shop.example.net", "acme_directory": directory}
         self.acme = self.plain | acme | {"https": {"listen": f"{HOST}:{self.port}", **https}}
 
-    async def status(self, header: str = "", host: str = SHOP) -> int:
+    async def status(self, forwarded_proto: str = "", host: str = SHOP) -> int:
         """Return the status of a request over HTTP."""
-        async with await trio.open_tcp_stream(HOST, self.site.port) as stream:
-            await stream.send_all(f"GET / HTTP/1.1\r\nHost: {host}\r\n{header}\r\n".encode())
-            return int((await stream.receive_some()).split()[1])
+        headers = {"Host": host, "X-Forwarded-Proto": forwarded_proto}
+        return (await request_async((HOST, self.site.port), headers=headers)).status
 
     async def shakes_hands(self, context: ssl.SSLContext) -> bool:
         async with await trio.open_tcp_stream(HOST, self.port) as stream:
@@ -194,14 +194,14 @@ async def test_request_that_a_proxy_received_over_https_is_not_redirected(site, 
         await scene.runs()
         await one.wait_for_status(REDIRECTED)
         await scene.runs()
-        assert await one.status("X-Forwarded-Proto: http\r\n") == REDIRECTED
+        assert await one.status(forwarded_proto="http") == REDIRECTED
         assert "trusted_proxies" not in (await request(site))["advice"]
-        assert await one.status("X-Forwarded-Proto: HTTPS\r\n") == NOT_REDIRECTED
+        assert await one.status(forwarded_proto="HTTPS") == NOT_REDIRECTED
         assert "add its network to trusted_proxies" in (await request(site))["advice"]
 
         await scene.reload(**one.acme, trusted_proxies=("127.0.0.0/8",))
         await scene.runs()
-        assert await one.status("X-Forwarded-Proto: https\r\n") == NOT_REDIRECTED
+        assert await one.status(forwarded_proto="https") == NOT_REDIRECTED
         assert "trusted_proxies" not in (await request(site))["advice"]
 
 

@@ -12,6 +12,7 @@ from lb.haproxy.files.origin import FileOnDisk
 from lb.policy.plan import Backend, Plan, Server
 from lb.settings.loader import load_lb_config
 from lb.site.load import prepare_site
+from tests.support import haproxy_program
 from tests.support.certificates import issue
 from tests.support.real_haproxy import HOST, free_port
 from tests.support.waiting import TIMEOUT, accepts_connections, eventually
@@ -83,7 +84,7 @@ class ConfiguredSite(ExitStack):
         # HAProxy drops a log line if two threads write at the same moment.
         config.target.write_bytes(b"global\n    nbthread 1\n" + with_installed_script(content))
         output = self.enter_context(self.log.open("w"))
-        self.run(["haproxy", "-db", "-f", config.target], self.port, stdout=output, stderr=output)
+        self.run(haproxy_program.command_line(config.target), self.port, stdout=output, stderr=output)
         warnings = [line for line in self.log.read_text().splitlines() if "parsing [" in line]
         assert not warnings
 

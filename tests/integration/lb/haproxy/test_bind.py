@@ -2,7 +2,6 @@
 
 import os
 import socket
-import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -12,6 +11,7 @@ import pytest
 
 from lb.haproxy.config.bind import Listener, listeners, peers
 from tests.integration.lb.haproxy.bind_harness import listening
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HOST
 
 OTHER = HOST.replace("127.4.", "127.5.")
@@ -86,15 +86,12 @@ def test_listeners_match_what_haproxy_binds_for_each_address_form(
         for name, value in ENVIRONMENT.items()
     }
     expected = {(host, ports[form]) for form, hosts in FORMS.items() for host in hosts}
-    command = ["haproxy", "-db", "-f", str(tmp_path / "cfg")]
-    with subprocess.Popen(command, env=os.environ | environment) as haproxy:
-        try:
-            until = time.monotonic() + 20
-            while listening(haproxy.pid) != expected and time.monotonic() < until:
-                time.sleep(0.05)
-            assert listening(haproxy.pid) == expected
-        finally:
-            haproxy.kill()
+    command = haproxy_program.command_line(tmp_path / "cfg")
+    with haproxy_program.running(command, env=os.environ | environment) as haproxy:
+        until = time.monotonic() + 20
+        while listening(haproxy.pid) != expected and time.monotonic() < until:
+            time.sleep(0.05)
+        assert listening(haproxy.pid) == expected
     assert {(each.host, each.port) for each in listeners(text.encode(), environment)} == expected
 
 

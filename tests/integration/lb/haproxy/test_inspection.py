@@ -19,6 +19,7 @@ from lb.haproxy.process.inspection import (
     worker_user_and_group,
     working_directory,
 )
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HAProxySite
 from tests.support.waiting import eventually
 
@@ -84,7 +85,7 @@ def test_working_directory_is_read_only_from_a_haproxy_process(tmp_path: Path) -
     site.config.write_bytes(site.content({}))
     site.haproxy.reset_state_file()
     assert working_directory(site.sockets.master) == Path.cwd()
-    command = ["haproxy", "-W", "-S", str(site.sockets.master), "-f", str(site.config)]
+    command = haproxy_program.command_line(site.config, master_socket=site.sockets.master)
     with subprocess.Popen(command, cwd="/usr", stderr=subprocess.DEVNULL, start_new_session=True) as running:
         try:
             eventually(lambda: working_directory(site.sockets.master) == Path("/usr"), 20, "the master")

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.support.exchanges.player import Proxy, haproxy_version
+from tests.support import haproxy_program
+from tests.support.exchanges.player import Proxy
 from tests.support.exchanges.table import SETUPS, VERSIONS, recording
 
 pytestmark = pytest.mark.haproxy
@@ -10,7 +11,7 @@ pytestmark = pytest.mark.haproxy
 
 @pytest.mark.parametrize("setup", SETUPS)
 def test_counters_and_results_are_as_recorded(tmp_path, setup):
-    version = haproxy_version()
+    version = haproxy_program.version()
     if version not in VERSIONS:
         pytest.skip(f"HAProxy {version} has no recording")
     with Proxy(tmp_path, setup) as proxy:

@@ -1,13 +1,13 @@
 """A real HAProxy redirects the routes that lead to a URL."""
 
+import socket
 import ssl
-from contextlib import closing
-from http.client import HTTPSConnection
 
 import pytest
 
 from tests.e2e.https.manual import blocks
 from tests.integration.lb.haproxy.configured_site import WAITING_AND_STICKY, ConfiguredSite
+from tests.support.http_client import request
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import TIMEOUT
 
@@ -49,9 +49,8 @@ def test_the_most_specific_route_redirects_in_one_hop(site, level):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     for target, status in {"/a": 308, "/api": 200, "/.well-known/acme-challenge/token": 404}.items():
-        with closing(HTTPSConnection(HOST, site.https_port, timeout=TIMEOUT, context=context)) as client:
-            client.request("GET", target, headers={"Host": "www.example.com"})
-            assert client.getresponse().status == status
+        secured = context.wrap_socket(socket.create_connection((HOST, site.https_port), TIMEOUT))
+        assert request(("www.example.com", 80), target, over=secured).status == status
 
 
 def test_all_other_hosts_can_be_redirected(site):

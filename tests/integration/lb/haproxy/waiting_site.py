@@ -27,6 +27,7 @@ from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.managed_block_renderer import ManagedBlockRenderer
 from lb.haproxy.render.renderer import Renderer
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HOST, HAProxySite, free_port
 from tests.support.waiting import TIMEOUT, eventually
 
@@ -177,7 +178,7 @@ class WaitingSite(ExitStack):
         (self.files.directory / COPY_NAME).write_bytes(SCRIPT.read_bytes())
         self.files.sockets.state_file.write_bytes(EMPTY_STATE)
         self._write(servers)
-        command = ["haproxy", "-W", "-f", str(self.files.config)]
+        command = haproxy_program.command_line(self.files.config, options=["-W"])
         self.haproxy = subprocess.Popen(command, stdout=self.enter_context(self.log.open("w")), stderr=-2)
         self.callback(self._stop)
         eventually(lambda: self.row("BACKEND"), what=self.log.read_text)

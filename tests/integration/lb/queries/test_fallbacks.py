@@ -1,10 +1,10 @@
 """A server whose deploy has failed only its health check takes over. Agents and HAProxy are real."""
 
 from contextlib import suppress
-from urllib.request import urlopen
 
 import pytest
 
+from tests.support.http_client import urlopen
 from tests.support.site import HTTP_PORT, STATIC, TIMEOUT, Site
 from tests.support.waiting import eventually
 

@@ -2,7 +2,6 @@
 
 import re
 import socket
-import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha1
@@ -11,6 +10,7 @@ from pathlib import Path
 from lb.haproxy.render.renderer import Renderer, default_template
 from lb.policy.plan import make_plan
 from lb.settings.loader import load_lb_config
+from tests.support import haproxy_program
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST, free_port
 from tests.support.waiting import TIMEOUT, accepts_connections, eventually
@@ -40,13 +40,10 @@ def serving(routes: Mapping[str, str], template: str, directory: Path) -> Iterat
     rendered = Renderer(config.render, TEMPLATES[template]).render(make_plan([], config.plan()).plan)
     path.write_bytes(re.sub(rb"(?m)^backend .*", rb"\g<0>\n" + _REPLY_RULE, rendered))
     (directory / "state").write_text("1\n")
-    with subprocess.Popen(["haproxy", "-db", "-f", path]) as process:
-        try:
-            eventually(lambda: process.poll() is not None or accepts_connections(HOST, port))
-            assert process.poll() is None, "HAProxy rejects the file"
-            yield port
-        finally:
-            process.kill()
+    with haproxy_program.running(haproxy_program.command_line(path)) as process:
+        eventually(lambda: process.poll() is not None or accepts_connections(HOST, port))
+        assert process.poll() is None, "HAProxy rejects the file"
+        yield port
 
 
 def send(port: int, host: str | None, target: str) -> str:

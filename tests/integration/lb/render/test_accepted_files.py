@@ -1,6 +1,5 @@
 """Real HAProxy accepts the files that the renderers produce."""
 
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -9,6 +8,7 @@ from gossip.serf.members import MemberStatus
 from lb.haproxy.render.render_config import Frontend, RenderConfig
 from lb.haproxy.render.renderer import Renderer
 from lb.policy.plan import MemberFact, PlanConfig, Registration, make_plan, plan_members
+from tests.support import haproxy_program
 from tests.unit.lb.render.hostile_text import NAMES
 from tests.unit.lb.render.sample_configs import DEFAULTS, ORDINARY, rendered
 
@@ -34,7 +34,7 @@ def assert_generated_file_is_accepted(tmp_path, plan, **settings):
         **settings,
     )
     path.write_bytes(Renderer(config).render(plan))
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    done = haproxy_program.check(path)
     assert done.returncode == 0, done.stderr
     assert "WARNING" not in done.stderr
 
@@ -61,8 +61,7 @@ def verdict(text: str, folder: Path) -> str:
     path.write_text(
         text.replace("/run/haproxy", str(folder)).replace("/var/lib/gossip-lb/server-state", "/dev/null")
     )
-    done = subprocess.run(["haproxy", "-c", "-q", "-f", path], capture_output=True, text=True, check=False)
-    return done.stderr
+    return haproxy_program.check(path, options=["-q"]).stderr
 
 
 @pytest.mark.parametrize(

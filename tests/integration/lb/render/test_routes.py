@@ -1,10 +1,8 @@
 """Real HAProxy accepts every valid route, and sends each request to the backend of its route."""
 
-import subprocess
 from pathlib import Path
 
 import pytest
-import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -17,6 +15,8 @@ from lb.haproxy.render.renderer import Renderer, default_template
 from lb.haproxy.render.routes import parse_routes
 from lb.policy.plan import MemberFact, plan_members
 from lb.settings.loader import load_lb_config
+from tests.support import haproxy_program
+from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, HAProxySite, free_port, web_servers
 from tests.unit.lb.render.hostile_text import ROUTE_TEXT
 
@@ -52,17 +52,14 @@ def test_haproxy_accepts_every_route_that_passes_validation(tmp_path_factory, ta
     plan = plan_members([], load_lb_config({"backends": ("web", "api")}, None, {}).plan()).plan
     path = tmp_path_factory.getbasetemp() / "routes.cfg"
     path.write_bytes(Renderer(config).render(plan))
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    done = haproxy_program.check(path)
     assert done.returncode == 0, done.stderr
 
 
 async def answer(site: HAProxySite, host: str, path: str = "/") -> str:
     """Return the status code and the name of the server that responded."""
-    stream = await trio.open_tcp_stream(HOST, site.port)
-    async with stream:
-        await stream.send_all(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-        head, _, body = b"".join([part async for part in stream]).decode().partition("\r\n\r\n")
-    return f"{head.split()[1]} {body.strip()}"
+    response = await request_async((HOST, site.port), path, {"Host": host})
+    return f"{response.status} {response.text.strip()}"
 
 
 @pytest.mark.trio

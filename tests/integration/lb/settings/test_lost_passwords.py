@@ -3,8 +3,6 @@
 import os
 import shutil
 from collections.abc import Callable
-from contextlib import closing
-from http.client import HTTPConnection
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,6 +16,7 @@ from lb.site.advice import advise
 from lb.site.load import prepare_site
 from tests.integration.lb.run_harness import lb_config, prepare
 from tests.support.certificates import issue
+from tests.support.http_client import request
 from tests.support.paths import ROOT
 from tests.support.readme import README
 from tests.support.site import HTTP_PORT, Balancer, Site
@@ -89,9 +88,7 @@ def start(balancer: Balancer, settings: str, *, is_named: bool = False) -> Path:
 
 def visit(balancer: Balancer) -> int:
     eventually(lambda: accepts_connections(balancer.address, HTTP_PORT), TIMEOUT, balancer.log)
-    with closing(HTTPConnection(balancer.address, HTTP_PORT, timeout=TIMEOUT)) as connection:
-        connection.request("GET", "/")
-        return connection.getresponse().status
+    return request((balancer.address, HTTP_PORT)).status
 
 
 def output_of(balancer: Balancer, *command: str) -> str:

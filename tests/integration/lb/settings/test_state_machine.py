@@ -9,7 +9,6 @@ The site has two backends, HTTPS, a drained host and a host that is being deploy
 the number of edits of the soak variant.
 """
 
-import http.client
 import os
 import signal
 import socket
@@ -32,6 +31,7 @@ from hypothesis.stateful import (
 
 from tests.support.agents import OURS
 from tests.support.certificates import issue
+from tests.support.http_client import request
 from tests.support.load import HTTP_PORT
 from tests.support.site import STATIC, Site
 from tests.support.waiting import Retry, accepts_connections, eventually
@@ -261,18 +261,11 @@ class Operator(RuleBasedStateMachine):
                 assert config.read_bytes() == config.with_name(".lb.good").read_bytes()
 
     def _get(self, name: str, path: str = "/") -> tuple[object, str | None]:
-        connection = http.client.HTTPConnection(self.balancer.address, HTTP_PORT, timeout=60)
         try:
-            connection.request("GET", path, headers={"Host": name})
-            response = connection.getresponse()
-            return (
-                response.read().decode() if response.status == 200 else response.status,
-                response.getheader("X-Mark"),
-            )
+            response = request((self.balancer.address, HTTP_PORT), path, {"Host": name})
         except OSError as error:
             return repr(error), None
-        finally:
-            connection.close()
+        return response.text if response.status == 200 else response.status, response.headers["X-Mark"]
 
     def _has_https(self) -> bool:
         try:

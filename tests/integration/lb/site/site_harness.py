@@ -14,6 +14,7 @@ from lb.settings.config import LbConfig
 from lb.settings.loader import load_lb_config
 from lb.site.load import prepare_site
 from lb.site.model import Site
+from tests.support import haproxy_program
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import eventually
 
@@ -114,12 +115,9 @@ class Host:
             *haproxy_command("haproxy", self.config, self.master_socket),
             *(word for other in others for word in ("-f", other)),
         )
-        with subprocess.Popen(command, stderr=subprocess.DEVNULL) as master:
-            try:
-                eventually(lambda: environment(self.master_socket), interval=0.01)
-                yield
-            finally:
-                master.kill()  # the worker exits with its master
+        with haproxy_program.running(command, stderr=subprocess.DEVNULL):
+            eventually(lambda: environment(self.master_socket), interval=0.01)
+            yield
 
 
 def on_disk(content: bytes) -> FileOnDisk:

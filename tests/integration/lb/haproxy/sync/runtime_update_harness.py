@@ -1,26 +1,16 @@
 """Finds out which servers a real HAProxy has, and which of them respond."""
 
-import trio
-
 from lb.haproxy.sync.applier import ConfigApplier
 from tests.integration.lb.haproxy.sync.applier_harness import desired
 from tests.integration.lb.haproxy.sync.external_changes_harness import settled
+from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, HAProxySite
 from tests.support.waiting import eventually_async
 
 
 async def answers(site: HAProxySite) -> set[str]:
     """Return the names that a few requests are answered with."""
-    found = set()
-    for _ in range(6):
-        stream = await trio.open_tcp_stream(HOST, site.port)
-        async with stream:
-            await stream.send_all(b"GET / HTTP/1.0\r\n\r\n")
-            text = b""
-            while chunk := await stream.receive_some(10_000):
-                text += chunk
-        found.add(text.decode().split()[-1])
-    return found
+    return {(await request_async((HOST, site.port))).text.split()[-1] for _ in range(6)}
 
 
 async def serve(site: HAProxySite, *names: str) -> None:

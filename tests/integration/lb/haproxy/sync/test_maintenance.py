@@ -14,6 +14,7 @@ from lb.policy.holds import HeldServers, WantedStates
 from lb.policy.plan import MemberFact, PlanConfig, plan_members
 from lb.policy.view import ServerName, Traffic
 from tests.integration.lb.haproxy.sync.applier_harness import make_applier, sync_target
+from tests.support.http_client import request_async
 from tests.support.real_haproxy import HOST, Gate, web_servers
 from tests.support.waiting import eventually_async
 
@@ -48,11 +49,9 @@ class HeldSite:
     async def has(self, traffic):
         return (await self.view()).traffic is traffic
 
-    async def request(self, header=""):
+    async def request(self, **headers):
         """Return the name of the server that responds, or the body of HAProxy's error page."""
-        async with await trio.open_tcp_stream(HOST, self.site.port) as stream:
-            await stream.send_all(f"POST / HTTP/1.0\r\n{header}\r\n".encode())
-            return b"".join([chunk async for chunk in stream]).partition(b"\r\n\r\n")[2].strip()
+        return (await request_async((HOST, self.site.port), headers=headers, method="POST")).body.strip()
 
 
 @asynccontextmanager
@@ -73,9 +72,9 @@ async def held_site(site, changes, gate=None):
 
 async def test_a_client_with_the_cookie_of_a_held_server_gets_another_server(site):
     async with held_site(site, STICKY) as held:
-        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"a"}
+        assert {await held.request(Cookie="SRV=a") for _ in range(4)} == {b"a"}
         await held.hold()
-        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
+        assert {await held.request(Cookie="SRV=a") for _ in range(4)} == {b"b"}
 
 
 @pytest.mark.parametrize(("changes", "traffic"), [(STICKY, Traffic.MAINTENANCE), ({}, Traffic.DRAINED)])
@@ -86,7 +85,7 @@ async def test_a_leaving_server_is_disabled_only_if_its_backend_has_sessions(sit
         await held.balancer.disable(HeldServers(leaving=leaving))
         await held.target.admin_states.reconcile()
         assert await held.has(traffic)
-        assert {await held.request("Cookie: SRV=a\r\n") for _ in range(4)} == {b"b"}
+        assert {await held.request(Cookie="SRV=a") for _ in range(4)} == {b"b"}
 
 
 async def test_a_held_server_that_leaves_the_plan_gets_no_sticky_clients_before_it_is_deleted(site):
@@ -145,7 +144,7 @@ async def test_maintenance_waits_for_a_request_that_it_would_abort(site):
     async with held_site(site, STICKY | aborts, gate) as held:
 
         async def request():
-            assert await held.request("Cookie: SRV=a\r\n") == b"a"
+            assert await held.request(Cookie="SRV=a") == b"a"
 
         async def is_busy():
             return (await held.view()).requests

@@ -1,6 +1,5 @@
 """Which lines of a hand-written haproxy.cfg a take-over carries over, and which it loses."""
 
-import subprocess
 from contextlib import suppress
 from hashlib import md5
 from pathlib import Path
@@ -14,6 +13,7 @@ from lb.haproxy.render.values import MAX_CARRIED_LINES
 from lb.haproxy.takeover.import_settings import Carried, ImportResult, import_settings
 from lb.haproxy.takeover.take_over import with_carried
 from lb.policy.plan import PlanConfig, make_plan
+from tests.support import haproxy_program
 from tests.support.paths import ROOT
 
 SOCKET = "/run/haproxy/admin.sock"
@@ -75,7 +75,7 @@ def test_every_line_of_debians_file_is_carried_over_or_named_as_lost(tmp_path: P
     for old, new in (local | {"user haproxy": "user nobody", "group haproxy": "group nogroup"}).items():
         content = content.replace(old.encode(), new.encode())
     path.write_bytes(content)
-    done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
+    done = haproxy_program.check(path)
     assert done.returncode == 0, done.stderr
 
 
