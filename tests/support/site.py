@@ -34,12 +34,13 @@ from tests.support.agents import OURS
 from tests.support.http_client import request, urlopen
 from tests.support.isolation import free_block
 from tests.support.load import HTTP_PORT, Load, Traffic, browsers
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import accepts_connections, eventually
 
 BALANCER = (sys.executable, "-m", "lb")
 TIMEOUT = 60.0
 APPLICATION_PORT = 8000
-RELEASE_SCRIPT = str(Path(__file__).parent / "django_site" / "release.sh")
+RELEASE_SCRIPT = str(APPLICATIONS / "django_site/release.sh")
 DJANGO, STATIC = "django", "static"
 """The applications: that of `django_site`, and Python's file server, which starts at almost no cost."""
 FIRST_HOST = 11

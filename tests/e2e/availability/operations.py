@@ -13,7 +13,6 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
 from threading import Lock
 
 from gossip.drain.protocol import QUERY_TIMEOUT
@@ -22,6 +21,7 @@ from tests.e2e.availability.clients import LINES_PORT, RPC_PORT
 from tests.e2e.availability.oracle import Record, Span
 from tests.support.certificates import issue
 from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT
+from tests.support.paths import APPLICATIONS
 from tests.support.site import TIMEOUT, Balancer, Host, Site
 from tests.support.waiting import eventually
 
@@ -182,7 +182,7 @@ class Operations:
 
     def _start_web(self, name: str) -> None:
         host = self.hosts[name]
-        host.serve(sys.executable, "-P", str(Path(__file__).with_name("web.py")), name, host.address, *PORTS)
+        host.serve(sys.executable, "-P", str(APPLICATIONS / "all_protocols.py"), name, host.address, *PORTS)
         self.record.up.append(Span(name, self.tags[name]["pool"], time.time()))
 
     def _stop_web(self, name: str, *, waited: bool = False) -> None:

@@ -5,7 +5,7 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
-from tests.e2e.busy.application import PING, PONG, raise_descriptor_limit
+from tests.applications.busy_server import PING, PONG, raise_descriptor_limit
 from tests.support.load import CHUNK, HOST_NAME
 from tests.support.waiting import TIMEOUT
 

@@ -13,7 +13,7 @@ from collections import Counter
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from tests.e2e.busy import application
+from tests.applications import busy_server
 from tests.e2e.busy.browsers import Browsers
 from tests.e2e.busy.changes import reloading, renew_certificate, write_certificate
 from tests.e2e.busy.grid import Change, Event
@@ -91,7 +91,7 @@ class Trial:
     def run(self):
         """Make the change and the event under load, and return the `Result`."""
         size, port = self.size, HTTPS_PORT if self._tls else HTTP_PORT
-        traffic = Traffic("browser", size.servers * application.CAPACITY / 2, self._browsers)
+        traffic = Traffic("browser", size.servers * busy_server.CAPACITY / 2, self._browsers)
         # `host` gets no stream, because a stream would delay its stop beyond the old worker's last requests.
         with self._other_hosts(), Streams(self.balancer.address, port, size.streams, self._tls) as streams:
             self._start_host()
@@ -140,7 +140,7 @@ class Trial:
         for count in half, half - 1:
             ports = range(APPLICATION_PORT, APPLICATION_PORT + count)
             host = self.site.new_host(flags={"service": [f"web={port}" for port in ports]})
-            host.serve(*application.command(host.address, *ports))
+            host.serve(*busy_server.command(host.address, *ports))
             host.start_daemon()
             self._healthy |= {f"{host.address}:{port}" for port in ports}
         self._wait_until_up(len(self._healthy))
@@ -161,7 +161,7 @@ class Trial:
         self._wait(lambda: f" {self.host.address}:" in self.balancer.config.read_text())
 
     def _application(self):
-        return application.command(self.host.address, APPLICATION_PORT, MOVED_PORT)
+        return busy_server.command(self.host.address, APPLICATION_PORT, MOVED_PORT)
 
     def _change(self):
         match self.cell.change:

@@ -14,7 +14,7 @@ from tests.e2e.containers.engine import ROOT, Images, docker, missing
 
 PREFIX = "gossip-test-" + hashlib.sha256(str(ROOT).encode()).hexdigest()[:8]
 """The prefix of image names, which differs between checkouts."""
-APPLICATIONS = "tests/e2e/containers/applications"
+APPLICATIONS = "tests/applications/own_images"
 MUSL_TARGETS = {"scratch": "empty", "busybox": "busybox"}
 RUN = ("/opt/gossip/bin/gossip", "run", "--")
 

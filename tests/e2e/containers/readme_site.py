@@ -11,12 +11,13 @@ from tests.e2e.containers.engine import ROOT, ComposeSite, Images, run
 from tests.e2e.containers.visitors import Visitors
 from tests.e2e.https.manual import blocks
 from tests.support.certificates import ROOT_CA
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 README, COMPOSE_PAGE = "../README.md", "howto/compose.md"
 AGENT_LINES, COMPOSE_FILE, SETTINGS, _ = blocks(README, "Start the site")
 DEPLOY = blocks(README, "Deploy a release")[0]
-DJANGO_SHOP = "tests/e2e/containers/django_shop"
+DJANGO_SHOP = "tests/applications/django_shop"
 DJANGO_LINES = """COPY release ./
 RUN python3 shop.py
 CMD ["python3", "-m", "gunicorn", "-b", ":8000", "--threads", "4", "--worker-tmp-dir", "/dev/shm", "shop"]
@@ -50,7 +51,7 @@ def write_django_shop(folder: Path, base_image: str, clone: Path = ROOT) -> None
 
 def write_plain_shop(folder: Path) -> None:
     """Save the README's site with the application in shop/."""
-    shutil.copytree(Path(__file__).with_name("shop"), folder)
+    shutil.copytree(APPLICATIONS / "shop", folder)
     before, keyword, command = (folder / "Dockerfile").read_text().partition("CMD")
     write_site(folder, before, keyword + command)
 

@@ -21,6 +21,7 @@ from tests.e2e.containers.package_harness import FOLDER, run_commands
 from tests.e2e.containers.reference_clients import Browser
 from tests.e2e.https.manual import ACME_CLIENTS, API, HAPROXY, HTTPS, SHOP, TUTORIAL, TWO_BALANCERS, blocks
 from tests.support.certificates import issue
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 BLOG = "blog.example.com"
@@ -132,7 +133,7 @@ class ReferenceSite:
         # By default, uvicorn sends a ping every 20 s, so a WebSocket would never be idle.
         options = f"--ws-ping-interval 3600 --forwarded-allow-ips {self.balancer.address}"
         for web in self.webs:
-            docker("cp", str(Path(__file__).with_name("reference_api.py")), f"{web.id}:/srv/api.py")
+            docker("cp", str(APPLICATIONS / "reference_api.py"), f"{web.id}:/srv/api.py")
         type_on(
             self.webs,
             f"systemd-run -u api uvicorn --host 0.0.0.0 --port 8002 {options} --app-dir /srv api:app",

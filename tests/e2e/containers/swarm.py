@@ -13,10 +13,11 @@ from tests.e2e.containers.readme_site import COMPOSE_PAGE, apply_diff, write_pla
 from tests.e2e.containers.rig import DockerHost, Rig, docker_hosts
 from tests.e2e.https.manual import blocks
 from tests.support.load import MAX_STALL, Http, Load, Traffic
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 PAGE = "howto/swarm.md"
-APPLICATION = Path(__file__).with_name("shop")
+APPLICATION = APPLICATIONS / "shop"
 RATE = 10
 """GETs per second, and also POSTs per second. A POST takes 0.3 s."""
 TIMEOUT = 400

@@ -155,7 +155,7 @@ def test_readme_site_is_built_served_deployed_and_rolled_back(user, show):
 def test_sidecar_example_serves(user):
     folder = user.home / "sidecar"
     folder.mkdir()
-    user.type("docker build -t shop:1 tests/e2e/containers/shop")
+    user.type("docker build -t shop:1 tests/applications/shop")
     start, *_ = blocks("howto/containers.md", "Run the agent as a sidecar")
     with user.site(start, folder):
         user.wait_for_servers(2, "http://localhost")

@@ -14,11 +14,12 @@ from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import BASES
 from tests.e2e.containers.readme_site import write_site
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.soak, pytest.mark.timeout(1500), NEEDS_RIG]
 
-APPLICATION = Path(__file__).with_name("applications") / "ledger.py"
+APPLICATION = APPLICATIONS / "ledger.py"
 GRACEFUL = {
     "restart": "docker compose restart web",
     "rebuild": "date +%N >release; docker compose up -d --build web",

@@ -20,7 +20,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
 
-SHOP = "tests/e2e/containers/shop"
+SHOP = "tests/applications/shop"
 REPLICAS = 2
 VERSION_0_2 = "e1f79a6"
 

@@ -15,6 +15,7 @@ from tests.e2e.containers.build import build_agent
 from tests.e2e.containers.engine import ROOT, EngineError, run
 from tests.e2e.containers.rig import NEEDS_RIG, docker_hosts
 from tests.support.abilities import require
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.docker, pytest.mark.timeout(600)]
@@ -34,7 +35,7 @@ class Site:
         self.env = {"COMPOSE_PROJECT_NAME": name, "FAULT": "good", "DOCKER_CONFIG": str(folder)}
 
     def write(self, agent_image: str, haproxy_image: str) -> None:
-        shutil.copy(Path(__file__).with_name("shop") / "app.py", self.folder)
+        shutil.copy(APPLICATIONS / "shop/app.py", self.folder)
         (self.folder / "app.py").chmod(0o644)
         web = {
             "image": agent_image,

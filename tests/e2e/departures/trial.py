@@ -9,17 +9,17 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.cookies import SimpleCookie
-from pathlib import Path
 from urllib.request import Request
 
 from tests.e2e.departures.grid import Cell, Cookie, Departure, haproxy_folder
 from tests.support.agents import OURS
 from tests.support.http_client import urlopen
 from tests.support.load import HTTP_PORT, MAX_STALL, REQUEST_TIMEOUT, Exchange, Http, Load, Traffic
+from tests.support.paths import APPLICATIONS
 from tests.support.site import APPLICATION_PORT, TIMEOUT, Balancer, Flags, Host, Site
 from tests.support.waiting import Retry, accepts_connections, eventually
 
-APPLICATION = str(Path(__file__).with_name("application.py"))
+APPLICATION = str(APPLICATIONS / "abrupt_server.py")
 LEAVE_TIMEOUT = "15s"
 """The manual's value for a site with slow requests."""
 SLOW_POST = "/2"

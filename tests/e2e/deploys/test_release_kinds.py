@@ -5,14 +5,13 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import product
-from pathlib import Path
 from threading import Event
 
 import pytest
 
 from tests.e2e.containers.visitors import Visitor, Visitors
 from tests.support.load import HTTP_PORT
-from tests.support.paths import ROOT
+from tests.support.paths import APPLICATIONS, ROOT
 from tests.support.site import RELEASE_SCRIPT
 from tests.support.waiting import eventually
 
@@ -39,7 +38,7 @@ class Shop:
         self.address = site.add_balancer(SITES[kind]).address, HTTP_PORT
         for host in site.add_hosts(3, application=None):
             (host.folder / "release.sh").symlink_to(RELEASE_SCRIPT)
-            (host.folder / "application.py").symlink_to(Path(__file__).with_name("release_kinds.py"))
+            (host.folder / "application.py").symlink_to(APPLICATIONS / "release_kinds.py")
             (host.folder / marker).touch()
             host.run("./release.sh", release)
         site.wait_until_idle()

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import trio
 
-from tests.e2e.healthy_sites import stand_ins
+from tests.applications.stand_ins import stand_ins
+from tests.applications.stand_ins.server import serve_connection
 from tests.e2e.healthy_sites.rows import DATABASE_PORT
-from tests.e2e.healthy_sites.server import serve_connection
 from tests.support.load import LostError, Traffic
 from tests.support.paths import ROOT
 from tests.support.waiting import TIMEOUT, eventually

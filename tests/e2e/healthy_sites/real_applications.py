@@ -11,7 +11,7 @@ from tests.e2e.healthy_sites import mariadb
 from tests.e2e.healthy_sites.real_clients import GITEA_PASSWORD, GITEA_USER, GiteaTab, NiceGuiTab, NoStreams
 from tests.e2e.healthy_sites.rows import PLAIN
 from tests.support.load import HOST_NAME
-from tests.support.paths import ROOT
+from tests.support.paths import APPLICATIONS, ROOT
 
 GOOD, INCOMPLETE = "v1", "incomplete"
 
@@ -180,7 +180,7 @@ class NiceGui(WebApplication):
     def _write_release(self, _site, folder):
         (package,) = NICEGUI.glob("lib/*/site-packages/nicegui")
         shutil.copytree(package, folder / "nicegui")
-        shutil.copy(Path(__file__).with_name("nicegui_shop.py"), folder)
+        shutil.copy(APPLICATIONS / "nicegui_shop.py", folder)
 
     def _set_up_host(self, host, port, release):
         # NiceGUI runs in a test mode if it finds pytest's variable.

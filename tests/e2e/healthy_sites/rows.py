@@ -47,7 +47,7 @@ class StandIn(NamedTuple):
 
     def command(self, host, port):
         """Return the shell command that runs the release in the variable RELEASE on `host`."""
-        return f"{sys.executable} -S -m tests.e2e.healthy_sites.server {self.name} {host.address} {port}"
+        return f"{sys.executable} -S -m tests.applications.stand_ins.server {self.name} {host.address} {port}"
 
     def streams(self, row, address, port, tls):
         """Return the open connections of a ``with`` block. They have the method `count_closed`."""

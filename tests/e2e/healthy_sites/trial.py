@@ -8,7 +8,6 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
-from pathlib import Path
 from typing import NamedTuple
 
 from tests.compat.versions import program_of
@@ -22,12 +21,12 @@ from tests.support.agents import OURS
 from tests.support.certificates import ROOT_CA, client_context
 from tests.support.http_client import request
 from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, REQUEST_TIMEOUT, Http, Traffic
-from tests.support.paths import ROOT
+from tests.support.paths import APPLICATIONS, ROOT
 from tests.support.site import BALANCER
 from tests.support.waiting import WaitTimeoutError, eventually
 
 VERSION_0_10, VERSION_0_11 = "f3d4ed0", "76e3c7a"
-RELEASE_SCRIPT = str(Path(__file__).with_name("release.sh"))
+RELEASE_SCRIPT = str(APPLICATIONS / "stand_ins/release.sh")
 UP_TIMEOUT = 30
 WATCH_SECONDS = 30
 """For how long the status is watched after slow requests have begun."""

@@ -17,8 +17,8 @@ import pytest
 from msgspec.structs import replace
 
 from lb.certificates.automatic.storage import Storage
+from tests.applications import busy_server
 from tests.compat.versions import program_of
-from tests.e2e.busy import application
 from tests.e2e.busy.streams import Streams
 from tests.e2e.departures.grid import haproxy_folder
 from tests.e2e.https import crashing_balancer
@@ -79,7 +79,7 @@ class Shop:
         self.renew(API, SHOP)
         self.balancer.start(TIMEOUTS + HTTPS, None)
         host = site.add_host(application=None)
-        host.serve(*application.command(host.address, APPLICATION_PORT))
+        host.serve(*busy_server.command(host.address, APPLICATION_PORT))
         site.wait_until_idle()
         self.wait_until_served()
 
@@ -165,7 +165,7 @@ def test_ordered_certificates_close_no_stream_at_two_balancers(new_host):
     first, second, web = map(new_host, ("lb-1", "lb-2", "web-1"))
     authority = Authority(new_host("pebble"), first.address)
     join = f"--retry-join {first.address} --retry-interval 1s"
-    web.start("web", shlex.join(application.command(web.address, APPLICATION_PORT)))
+    web.start("web", shlex.join(busy_server.command(web.address, APPLICATION_PORT)))
     web.start("agent", f"gossip agent --bind {web.address} {join} --service web={APPLICATION_PORT}")
     busy, other = (Balancer(host, authority, more=TIMEOUTS).start(join) for host in (first, second))
     for balancer in (busy, other):

@@ -67,7 +67,7 @@ class Host:
     def start_application(self, *flags: str, bind: str = f"0.0.0.0:{PORT}", **variables: str) -> "Host":
         variables = {"RELEASE": "v1", "HOST_NAME": self.name, "PYTHONPATH": str(ROOT), **variables}
         gunicorn = sys.executable, "-m", "gunicorn", "--preload", "--threads=4", f"--bind={bind}", *flags
-        self.application = self.spawn(*gunicorn, "tests.e2e.incidents.application", **variables)
+        self.application = self.spawn(*gunicorn, "tests.applications.django_mistakes", **variables)
         eventually(lambda: "Booting worker" in (self.folder / "programs.log").read_text())
         return self
 

@@ -12,7 +12,7 @@ import time
 from collections import defaultdict
 from contextlib import suppress
 
-from tests.e2e.busy import application
+from tests.applications import busy_server
 from tests.e2e.lb.namespace import scenario_main
 from tests.support.load import HTTP_PORT
 from tests.support.site import APPLICATION_PORT, TIMEOUT
@@ -54,7 +54,7 @@ def _is_closed(stream):
         with suppress(BlockingIOError):
             if not stream.recv(4096):
                 return True
-        stream.sendall(application.PING)
+        stream.sendall(busy_server.PING)
     except OSError:
         return True
     return False
@@ -71,7 +71,7 @@ def perform(site):
     balancer = site.add_balancer(SETTINGS)
     for name in HOSTS:
         host = site.new_host(name, {"service": [f"web={APPLICATION_PORT}", f"db={APPLICATION_PORT + 1}"]})
-        host.serve(*application.command(host.address, APPLICATION_PORT, APPLICATION_PORT + 1))
+        host.serve(*busy_server.command(host.address, APPLICATION_PORT, APPLICATION_PORT + 1))
         host.start_daemon()
     site.wait_until_idle()
     eventually(lambda: balancer.ask_haproxy("show stat -1 4 -1").count(",UP,") == 2 * len(HOSTS))

@@ -11,6 +11,7 @@ from pathlib import Path
 from gossip.run.process_table import read_processes
 from tests.support.agents import OURS, Agent
 from tests.support.isolation import free_block
+from tests.support.paths import APPLICATIONS
 from tests.support.waiting import eventually
 
 RUN = (*OURS, "run", "--")
@@ -48,7 +49,7 @@ class Parent:
 
     @property
     def signals(self) -> list[str]:
-        """The signals that `application.py` has got."""
+        """The signals that `signal_server.py` has got."""
         return re.findall(r"^got (\w+)", self.output, re.MULTILINE)
 
     @property
@@ -61,8 +62,8 @@ class Parent:
         return next((each.pid for each in processes if "--wait-for-port" in each.arguments), None)
 
     def server(self, *options: str, host: str = "") -> list[str]:
-        """Return the command line of `application.py`."""
-        script = Path(__file__).with_name("application.py")
+        """Return the command line of `signal_server.py`."""
+        script = APPLICATIONS / "signal_server.py"
         return [sys.executable, "-IS", str(script), host or self.host, str(PORT), *options]
 
     def run(self, *command: str | bytes, **options: object) -> subprocess.CompletedProcess[bytes]:

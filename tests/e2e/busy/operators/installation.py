@@ -7,7 +7,7 @@ import re
 import signal
 import tomllib
 
-from tests.e2e.busy import application
+from tests.applications import busy_server
 from tests.e2e.busy.changes import reloading, write_certificate
 from tests.e2e.busy.operators.clients import Client
 from tests.e2e.busy.trial import HTTPS
@@ -95,7 +95,7 @@ class Installation:
         self._wait(lambda: len(digests()) == 1)
 
     def start_application(self, host):
-        host.serve(*application.command(host.address, *self._ports[host]))
+        host.serve(*busy_server.command(host.address, *self._ports[host]))
 
     def crash(self, host):
         host.server.kill()

@@ -13,10 +13,10 @@ from functools import partial
 
 import pytest
 
+from tests.applications.shop.app import DATABASE_OUTAGE
 from tests.e2e.containers.engine import EngineError
 from tests.e2e.containers.guarantees.recipes import RECIPES, Hosts, Orchestrated, Recipe, Sidecar, Swarm
 from tests.e2e.containers.rig import NEEDS_RIG
-from tests.e2e.containers.shop.app import DATABASE_OUTAGE
 from tests.e2e.containers.swarm import TIMEOUT, wait_until
 from tests.e2e.containers.visitors import MAX_FILE_DELAY, Response, Visitor
 from tests.support.waiting import eventually

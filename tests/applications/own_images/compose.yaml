@@ -17,4 +17,4 @@ services:
       GOSSIP_STOP_SIGNAL:
       GOSSIP_LEAVE_TIMEOUT:
 secrets:
-  gossip_key: {file: ../../../../images/demo.key}
+  gossip_key: {file: ../../../images/demo.key}

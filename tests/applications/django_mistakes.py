@@ -4,7 +4,7 @@ import os
 
 from django.conf import settings
 
-from tests.support.django_site.application import application as site
+from tests.applications.django_site.application import application as site
 
 MISTAKE = os.environ.get("MISTAKE")
 if "ALLOWED_HOST" in os.environ:

@@ -1,4 +1,4 @@
-"""A server for the tests: ``application.py HOST PORT [late] [worker] [stubborn] [accepting]``.
+"""A server for the tests: ``signal_server.py HOST PORT [late] [worker] [stubborn] [accepting]``.
 
 It prints each signal that it gets. A stop signal makes it exit with code 3, unless it is `stubborn`.
 With `late`, it opens its port on SIGUSR2. With `worker`, it has a child process that also prints its signals.

@@ -1,6 +1,6 @@
 """A web server for all client kinds: HTTP/1.1, WebSockets, HTTP/2 with trailers, and a line protocol.
 
-Usage: ``python -P web.py NAME HOST PORT…``
+Usage: ``python -P all_protocols.py NAME HOST PORT…``
 
 The first bytes of a connection determine its protocol. A path such as ``/0.2`` delays the response by 0.2
 seconds. On SIGTERM, the server finishes the requests in progress and closes all other connections.

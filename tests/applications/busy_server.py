@@ -1,6 +1,6 @@
 """Web servers with a limited capacity, which also hold WebSockets and event streams.
 
-Usage: ``python application.py HOST PORT...``. Each port is one server, which names itself in ``X-Server``.
+Usage: ``python busy_server.py HOST PORT...``. Each port is one server, which names itself in ``X-Server``.
 ``/ws`` is a WebSocket that responds to pings, ``/events`` is an event stream, and ``/healthz`` responds at
 once. ``/echo`` returns the request's head, and starts a session. Any other request occupies one of the
 server's workers. If the variable ``CERTIFICATE`` names a file, the servers speak TLS.

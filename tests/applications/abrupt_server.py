@@ -1,6 +1,6 @@
 """Python's web server as an application that exits at once on its stop signal, with requests in flight.
 
-Usage: ``python application.py NAME HOST PORT``. A POST takes as many seconds as its path says.
+Usage: ``python abrupt_server.py NAME HOST PORT``. A POST takes as many seconds as its path says.
 """
 
 import os

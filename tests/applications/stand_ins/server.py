@@ -1,6 +1,6 @@
 """The web server of the stand-ins.
 
-Usage: ``python -m tests.e2e.healthy_sites.server STAND_IN HOST PORT``
+Usage: ``python -m tests.applications.stand_ins.server STAND_IN HOST PORT``
 
 Every stand-in also gets ``/healthz``, long polls (``/poll/SECONDS``), and the streams of the busy site below
 any prefix. The next port is a database that speaks the same protocol. The release "broken" answers every page
@@ -15,9 +15,9 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from tests.e2e.busy.application import head_sender, hold_event_stream, hold_websocket
-from tests.e2e.healthy_sites import stand_ins
-from tests.e2e.healthy_sites.stand_ins import Request, Response
+from tests.applications.busy_server import head_sender, hold_event_stream, hold_websocket
+from tests.applications.stand_ins import stand_ins
+from tests.applications.stand_ins.stand_ins import Request, Response
 
 
 async def respond(stand_in, request):
