@@ -24,6 +24,7 @@ MAX_FILE_PATH = 1000
 """Maximum length of a path that the template prints. Real paths are much shorter."""
 STRICT_KEYWORD = "zero-warning"
 STRICT_REASON = "HAProxy warns about each server that is down at a reload, and would then refuse to reload"
+_EMPTY_TABLE = BackendSettings()  # built once, because each instance validates all of its keys
 _in_lb = partial(Key, is_only_in_lb=True)
 _duration = partial(Key, check=values.check_duration, is_imported=True)
 _LOG = re.compile(r"[A-Za-z0-9_.:/@<>\[\]-]+( [A-Za-z0-9_.:/@<>\[\]-]+)*")
@@ -152,7 +153,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
         A timeout or an interval stays None if the backend inherits it from the ``defaults`` section.
         """
-        own = self.backend.get(backend, BackendSettings())
+        own = self.backend.get(backend, _EMPTY_TABLE)
         general = DEFAULTS if own.is_tcp else self  # the general health check and cookie need HTTP
         health_check = general.health_check if own.health_check is None else own.health_check
         # A backend's own cookie replaces a general cookie of either kind.
@@ -182,7 +183,7 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def wait_of(self, backend: str) -> float:
         """Return the seconds for which the requests of `backend` wait for a server, or 0."""
-        own = self.backend.get(backend, BackendSettings())
+        own = self.backend.get(backend, _EMPTY_TABLE)
         if own.is_tcp:
             return 0.0
         return values.wait_seconds(
