@@ -41,7 +41,7 @@ async def test_no_request_fails_while_members_replace_own_server_lines(site, is_
     async with trio.open_nursery() as nursery:
         ports = {name: await nursery.start(ProxyProtocolServer(name).run, HOST, 0) for name in "abc"}
         own = "".join(
-            f"    server old-{name} {HOST}:{ports[name]} check send-proxy inter 5s\n" for name in "ab"
+            f"    server old-{name} {HOST}:{ports[name]} check send-proxy inter 5s rise 3\n" for name in "ab"
         )
 
         keeps_idle = "    mode http\n    option idle-close-on-response\n"

@@ -249,12 +249,13 @@ def test_another_option_that_changes_with_the_weight_needs_a_reload(options):
     ("before", "after", "expected"),
     [
         ("server mine 10.0.0.77:80 ssl", "default-server ssl", {"mine"}),
-        ("server mine 10.0.0.77:80", "", {"a", "mine"}),
+        ("server mine 10.0.0.77:80", "", {"mine"}),
+        ("server mine 10.0.0.77:80 backup", "server mine 10.0.0.77:80 backup\n    retries 1", {"a", "mine"}),
         ("", "default-server ssl", {"a"}),
     ],
-    ids=["options move", "the options stay", "no own server"],
+    ids=["options move", "the line is removed", "the line stays", "no own server"],
 )
-def test_new_servers_wait_for_the_reload_only_while_options_move_to_default_server(before, after, expected):
+def test_new_servers_wait_for_the_reload_only_if_they_replace_own_lines(before, after, expected):
     running, wanted = (
         ORDINARY.replace("    balance", f"    {line}\n    balance") for line in (before, after)
     )
