@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from tests.e2e.busy.streams import Streams
 from tests.e2e.busy.trial import HTTPS
 from tests.e2e.departures.grid import Cookie
-from tests.support.load import HOST_NAME, MAX_STALL, Http, Traffic
+from tests.support.load import HOST_NAME, Http, Traffic
 from tests.support.site import APPLICATION_PORT
 
 COOKIE_NAME = "gossip_server"
@@ -80,7 +80,6 @@ class Row(NamedTuple):
     traffic: Callable[[], list[Traffic]] = list  # more requests
     slow_traffic: Callable[[], list[Traffic]] = list  # requests that are slow by design, and begin later
     later_traffic: Callable[[], list[Traffic]] = list  # requests that begin after the event
-    max_stall: float = MAX_STALL  # seconds that a visit, or a request of `traffic`, may take
     hardest: Case = Case()  # the case that is most likely to harm the site
     is_quick: bool = True  # the hardest case waits for no timer, so `make test` runs it
 
@@ -111,14 +110,7 @@ STRIPPED = {
 }
 STATIC_BACKEND = {"routes": '"*" = "web"\n"/static" = "static"', "other_backend": "static"}
 SECURE = {"tables": HTTPS, "url": f"https://{HOST_NAME}/"}
-WARMING = {
-    "hosts": 3,
-    "visits": 2,
-    "traffic": work,
-    "max_stall": 30,
-    "hardest": Case(ejects=True),
-    "is_quick": False,
-}
+WARMING = {"hosts": 3, "visits": 2, "traffic": work, "hardest": Case(ejects=True), "is_quick": False}
 GATHERED = {"visits": 1, "hardest": Case(Event.RELOAD, Cookie.STICKY), "is_quick": False}
 
 REGRESSIONS = {

@@ -20,7 +20,7 @@ from tests.e2e.lb.namespace import scenario_main
 from tests.support.agents import OURS
 from tests.support.certificates import ROOT_CA, client_context
 from tests.support.http_client import request
-from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, REQUEST_TIMEOUT, Http, Traffic
+from tests.support.load import HOST_NAME, HTTP_PORT, HTTPS_PORT, MAX_STALL, REQUEST_TIMEOUT, Http, Traffic
 from tests.support.paths import APPLICATIONS, ROOT
 from tests.support.site import BALANCER
 from tests.support.waiting import WaitTimeoutError, eventually
@@ -158,8 +158,7 @@ class Trial:
                 loads.enter_context(self._load(later_traffic)).wait_for(10)
             load.wait_for(10)
 
-    def _load(self, traffic, timeout=REQUEST_TIMEOUT, max_stall=None):
-        max_stall = max_stall or self._row.max_stall
+    def _load(self, traffic, timeout=REQUEST_TIMEOUT, max_stall=MAX_STALL):
         self._loads.append(self._site.load(traffic, timeout=timeout, max_stall=max_stall))
         return self._loads[-1]
 
