@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from gossip.agent.config.settings import AgentConfig
+from gossip.agent.tasks import mdns
 from gossip.agent.tasks.mdns import _join, _open
 from gossip.errors import StartError
 from gossip.serving.log.rate_limit import LogRateLimiter
@@ -36,6 +37,38 @@ async def test_agents_discover_each_other_and_close_their_sockets(caplog):
         await eventually(lambda: statuses(a) == statuses(b) == {"a": "alive", "b": "alive"}, "one cluster")
         assert listening_interfaces() == {"eth0/4"}
     await eventually(lambda: not listening_interfaces(), "the sockets to close")
+
+
+@pytest.fixture
+def quick(monkeypatch):
+    monkeypatch.setattr(mdns, "SEARCH_INTERVAL", 1.2)  # the library ignores a repetition within 1 s
+    monkeypatch.setattr(mdns, "ADDRESS_CHECK_INTERVAL", 0.05)
+    monkeypatch.setattr(mdns, "WARN_AFTER", 0.1)
+
+
+@pytest.mark.usefixtures("quick")
+async def test_lone_agents_warn_once_and_repeat_a_failed_join(network, caplog):
+    network.iptables("-A INPUT -p tcp --syn -j REJECT --reject-with tcp-reset")
+    async with (
+        agent_at("a", "10.0.1.1", 7001, discover="web") as a,
+        agent_at("b", "10.0.1.1", 7002, discover="web") as b,
+    ):
+        await eventually(lambda: len(logged(caplog, "cannot join a discovered agent")) >= 2, "both to fail")
+        network.heal()
+        await eventually(lambda: statuses(a) == statuses(b) == {"a": "alive", "b": "alive"}, "one cluster")
+    assert (
+        logged(caplog, "no other member yet: still searching by multicast DNS", "cluster") == [("web",)] * 2
+    )
+
+
+@pytest.mark.usefixtures("quick")
+async def test_discovery_continues_when_its_interface_has_an_address_again(network):
+    async with agent_at("a", "10.0.1.1", discover="web", mdns_interface="eth1"):
+        await eventually(lambda: listening_interfaces() == {"eth1/4"}, "the sockets to open")
+        network.ip("address flush dev eth1")
+        await eventually(lambda: not listening_interfaces(), "the sockets to close")
+        network.ip("address add 10.0.3.1/32 dev eth1")
+        await eventually(lambda: listening_interfaces() == {"eth1/4"}, "new sockets")
 
 
 @pytest.mark.needs("ipv6")
