@@ -340,6 +340,15 @@ async def test_a_link_stays_and_its_target_is_written(path, tmp_path, monkeypatc
     assert path.is_symlink()
 
 
+async def test_link_that_appears_after_the_start_is_not_followed(path, tmp_path):
+    other, link = begins(tmp_path / "other", b"another file"), tmp_path / "link"
+    link.symlink_to(other)
+    async with running("a", "127.1.40.20", **settings(path)):
+        link.replace(path)
+    assert other.read_bytes() == b"another file"
+    assert not path.is_symlink()
+
+
 def test_a_directory_and_a_pipe_are_rejected(path, tmp_path):
     assert "is a directory" in rejection(tmp_path)
     os.mkfifo(path)

@@ -40,3 +40,32 @@ def test_link_to_a_pipe_is_not_replaced(tmp_path):
     with pytest.raises(OSError, match="not a regular file"):
         update_file(link, b"{}")
     assert link.is_fifo()
+
+
+def test_disk_that_fills_during_a_write_never_holds_a_part_of_the_new_content(tmp_path, monkeypatch):
+    path, pwrite, capacity = tmp_path / "file", os.pwrite, 8
+    path.write_bytes(b"short")
+
+    def write_what_fits(fd, data, offset):
+        assert path.read_bytes().rstrip() == b"short"
+        if offset >= capacity:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return pwrite(fd, data[: capacity - offset], offset)
+
+    monkeypatch.setattr(os, "pwrite", write_what_fits)
+    with pytest.raises(OSError, match="No space left"):
+        write_in_place(path, b"much-longer")
+    assert path.read_bytes() == b"short"
+
+
+def test_failing_disk_is_no_reason_to_write_in_place(tmp_path, monkeypatch):
+    path = tmp_path / "file"
+    path.write_bytes(b"old")
+
+    def fail(*_arguments):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "replace", fail)
+    with pytest.raises(OSError, match="Input/output error"):
+        update_file(path, b"new")
+    assert path.read_bytes() == b"old"
