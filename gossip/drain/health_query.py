@@ -18,6 +18,8 @@ ROUTING = b"routing"
 """The payload of a `HEALTH` query that wants a summary of the routes and the protected paths instead."""
 NOTES = b"notes"
 """The payload of a `HOST_HEALTH` query that wants `HostNotes` instead. Older releases ignore the payload."""
+FACTS = b"facts"
+"""The payload of a `HOST_HEALTH` query that wants the facts about recent traffic instead."""
 MAX_RESPONSE_BYTES = 800
 """Size of a response. With the load balancer's name, it fits into Serf's limit of 1,024 bytes."""
 
@@ -87,7 +89,20 @@ def decode_health(payload: bytes) -> list[HealthLine]:
 def encode_notes(notes: HostNotes) -> bytes:
     """Return a response with those lines that fit into `MAX_RESPONSE_BYTES`."""
     lines = [_encode("port", str(port)) for port in notes.unconnected_ports]
-    lines += [_encode("note", text) for text in notes.texts]
+    return _those_that_fit([*lines, *(_encode("note", text) for text in notes.texts)])
+
+
+def encode_facts(texts: Iterable[str]) -> bytes:
+    """Return a response with those facts that fit into `MAX_RESPONSE_BYTES`."""
+    return _those_that_fit(_encode("fact", text) for text in texts)
+
+
+def decode_facts(payload: bytes) -> list[str]:
+    """Return the facts of a response. The response of an older load balancer has none."""
+    return [text for word, _, text in _decode(payload) if word == "fact"]
+
+
+def _those_that_fit(lines: Iterable[bytes]) -> bytes:
     response = b""
     for line in lines:
         if len(response) + len(line) <= MAX_RESPONSE_BYTES:

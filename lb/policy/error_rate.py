@@ -25,6 +25,7 @@ from msgspec import Struct
 from msgspec.structs import astuple, replace
 
 from gossip.drain.comparison import NO_ATTEMPTS, Attempts, is_clearly_worse
+from lb.policy.response_time import time_between
 from lb.policy.view import (
     NO_RESPONSES,
     AttemptCounters,
@@ -40,6 +41,8 @@ WINDOW = 15.0
 """Seconds for which a response counts as recent. At 2 requests per second, that is 30 responses."""
 BUCKET_TIME = 1.0
 """Increases within this many seconds are stored as one, which bounds the memory for each server."""
+MAX_POLL_INTERVAL = 1.1
+"""Seconds in which new responses are noticed. An earlier view is older only if nothing has happened since."""
 MIN_ERRORS = 3
 """Fewer errors are strays, however few responses there are."""
 MIN_ERROR_SHARE = 0.05
@@ -76,6 +79,7 @@ _NOTHING_OPEN = _Open()
 class _Bucket(Struct, frozen=True, gc=False):
     at: float
     responses: Responses
+    since: float  # the responses have arrived after this time
 
 
 class ErrorRates:
@@ -100,11 +104,12 @@ class ErrorRates:
         previous, self._view = self._view, view
         if previous is None or (view.servers is previous.servers and view.backends is previous.backends):
             return
+        since = max(previous.taken_at, view.taken_at - MAX_POLL_INTERVAL)
         if view.identity != previous.identity:
             previous, self._open = WorkerView(), {}
         for subject, increase in self._received(previous, view):
             if increase != NO_RESPONSES:
-                self._add(subject, increase, view.taken_at)
+                self._add(subject, increase, since, view.taken_at)
         for subject in self._totals.keys() - view.servers.keys() - view.backends.keys():
             del self._totals[subject], self._buckets[subject]
             self._failed_at.pop(subject, None)
@@ -128,6 +133,12 @@ class ErrorRates:
         recent = sum((each.responses for each in buckets if each.at > now - window), NO_RESPONSES)
         # The header of a truncated response may be older than the window.
         return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
+
+    def span(self, subject: Subject, now: float) -> float:
+        """Return the seconds that the `recent` responses cover, which is slightly more than `WINDOW`."""
+        buckets = tuple(self._buckets.get(subject, ()))
+        since = next((each.since for each in buckets if each.at > now - WINDOW), now)
+        return max(WINDOW, now - since)
 
     def waiting(self, server: ServerName) -> int:
         """Return the server's requests that have no response header yet.
@@ -154,7 +165,7 @@ class ErrorRates:
         An abandoned request may still count as waiting. It then hides one stream, but never a WebSocket.
         """
         still_open = self._open.get(name, _NOTHING_OPEN)
-        return still_open.informed > 0 or server.requests - server.queued > still_open.waiting
+        return still_open.informed > 0 or _streams(server, still_open) > 0
 
     def failing(self, servers: Iterable[ServerName], now: float) -> set[ServerName]:
         """Return those `servers` of one backend that are clearly worse than the others, or mostly fail."""
@@ -202,11 +213,14 @@ class ErrorRates:
             ended = _ends(previous, server, was_open, shared, has_tunnels=name.backend in self._with_tunnels)
             self._open[name] = ended.still_open
             ends[name.backend].append(ended)
-            yield name, ended.responses
+            new_streams = _streams(server, ended.still_open) - _streams(previous, was_open)
+            finished = max(0, server.responses - (previous.responses or 0) - new_streams)
+            timed, seconds = time_between(previous, server, finished)
+            yield name, replace(ended.responses, timed=timed, seconds=seconds)
         for backend, increase in backends.items():
             yield backend, _of_backend(increase, ends[backend])
 
-    def _add(self, subject: Subject, increase: Responses, now: float) -> None:
+    def _add(self, subject: Subject, increase: Responses, since: float, now: float) -> None:
         self._totals[subject] = self.total(subject) + increase
         if increase.errors or increase.retried or increase.abandoned:
             self._failed_at[subject] = now
@@ -214,9 +228,9 @@ class ErrorRates:
         if buckets is None:
             buckets = self._buckets[subject] = deque(maxlen=int(WINDOW / BUCKET_TIME) + 1)
         if buckets and now < buckets[-1].at + BUCKET_TIME:
-            buckets[-1] = _Bucket(buckets[-1].at, buckets[-1].responses + increase)
+            buckets[-1] = replace(buckets[-1], responses=buckets[-1].responses + increase)
         else:
-            buckets.append(_Bucket(now, increase))
+            buckets.append(_Bucket(now, increase, since))
 
 
 class _Ends(Struct, frozen=True, gc=False):
@@ -233,6 +247,11 @@ _NEW_SERVER = ServerView(Traffic.ACTIVE, responses=0)
 
 def _counters(server: ServerView) -> tuple[int | None, int, AttemptCounters]:
     return server.responses, server.requests, server.attempts
+
+
+def _streams(server: ServerView, still_open: _Open) -> int:
+    """Return the server's requests that are open after a response header."""
+    return max(0, server.requests - server.queued - still_open.waiting)
 
 
 def _ends(
@@ -306,9 +325,8 @@ def _highest(before: BackendView | None, after: BackendView) -> BackendView:
     """Return `after`, but without a decrease that would make the next increase count twice."""
     if before is None or after.started < before.started:
         return after
-    return replace(
-        after, responses=max(before.responses, after.responses), errors=max(before.errors, after.errors)
-    )
+    highest = BackendView(*map(max, astuple(before), astuple(after)))
+    return replace(highest, unanswered=after.unanswered, tunnels=after.tunnels)
 
 
 def _of_backend(increase: BackendView, servers: list[_Ends]) -> Responses:
@@ -320,4 +338,11 @@ def _of_backend(increase: BackendView, servers: list[_Ends]) -> Responses:
     # The load balancer counts an abandoned request as unanswered or as a response, depending on its version.
     unsent = max(0, abandoned - (increase.unanswered - closed))
     sent = max(increase.responses - unsent, increase.errors)
-    return Responses(sent + closed, increase.errors + closed + truncated, abandoned=abandoned)
+    return Responses(
+        sent + closed,
+        increase.errors + closed + truncated,
+        abandoned=abandoned,
+        client_errors=max(0, increase.client_errors - unsent),
+        redirects=increase.redirects,
+        denied=increase.denied,
+    )

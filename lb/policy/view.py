@@ -16,6 +16,8 @@ FULL_WEIGHT = 100
 """The value of `ServerView.slow_start` for a server that is not in slow start."""
 RESPONSE_TIME_WINDOW = 1024
 """The latest responses of which `ServerView.response_time` is the moving average."""
+NO_BACKEND = "no:backend"
+"""The name in `WorkerView.backends` of the responses to requests that have reached no backend."""
 
 
 class ServerName(Struct, frozen=True, order=True, gc=False, cache_hash=True):
@@ -171,6 +173,7 @@ class ServerView(Struct, frozen=True, gc=False):
     queued: int = 0  # the `requests` that have not been sent to the server yet
     client_errors: int = 0  # the 4xx among `responses`
     response_time: float | None = None  # the average seconds until a response's header, if they are measured
+    denied: int = 0  # the requests that a rule has denied; counted only for a frontend or a backend
     # Only `lb.balancer.DrainingBalancer.view` knows the remaining fields.
     old_requests: int = 0  # in flight in processes that a reload has replaced
     check_interval: float = 2.0  # seconds from the end of a health check to the start of the next
@@ -211,8 +214,11 @@ class Responses(Struct, frozen=True, gc=False):
     errors: int = 0  # the 5xx, closed connections and truncated responses among `total`
     retried: int = 0  # failed attempts that a retry has hidden from the client
     abandoned: int = 0  # requests that the client cancelled before the response began
-    client_errors: int = 0  # the 4xx among `total`, which are not failures; counted only for a server
-    redirects: int = 0  # the 3xx among `total`; counted only for a server
+    client_errors: int = 0  # the 4xx among `total`, which are not failures
+    redirects: int = 0  # the 3xx among `total`
+    denied: int = 0  # the requests that a rule has denied; counted only for a backend
+    timed: float = 0.0  # the responses whose times are in `seconds` (see `lb.policy.response_time`)
+    seconds: float = 0.0
 
     def __add__(self, other: "Responses") -> "Responses":
         return Responses(
@@ -222,6 +228,9 @@ class Responses(Struct, frozen=True, gc=False):
             self.abandoned + other.abandoned,
             self.client_errors + other.client_errors,
             self.redirects + other.redirects,
+            self.denied + other.denied,
+            self.timed + other.timed,
+            self.seconds + other.seconds,
         )
 
     def __sub__(self, other: "Responses") -> "Responses":
@@ -232,7 +241,16 @@ class Responses(Struct, frozen=True, gc=False):
             self.abandoned - other.abandoned,
             self.client_errors - other.client_errors,
             self.redirects - other.redirects,
+            self.denied - other.denied,
+            self.timed - other.timed,
+            self.seconds - other.seconds,
         )
+
+    @property
+    def by_class(self) -> dict[str, int]:
+        """The responses by status class. The 5xx are all `errors`, and the 2xx include WebSockets."""
+        successes = max(0, self.total - self.redirects - self.client_errors - self.errors)
+        return {"2xx": successes, "3xx": self.redirects, "4xx": self.client_errors, "5xx": self.errors}
 
     @property
     def attempts(self) -> Attempts:
@@ -255,6 +273,9 @@ class BackendView(Struct, frozen=True, gc=False):
     unanswered: int = 0  # requests after which the client's connection was closed without a response
     started: int = 0  # decreases only if the counters start again
     tunnels: int = 0  # the WebSockets that have ended
+    client_errors: int = 0  # the 4xx among `responses`
+    redirects: int = 0  # the 3xx among `responses`
+    denied: int = 0  # the requests that a rule has denied, with any status
 
 
 Servers = Mapping[ServerName, ServerView]

@@ -45,6 +45,7 @@ class NoteKind(StrEnum):
     SLOW_SERVER = "slow server"
     SHORT_OUTAGE = "short outage"
     FLAPPING = "flapping"
+    # The status no longer has these notes, because `TrafficRow` shows their facts. The values stay valid.
     UNROUTED = "unrouted"
     CLIENT_ERRORS = "client errors"
     REDIRECTS = "redirects"
@@ -56,6 +57,79 @@ class NoteRow(Struct, frozen=True):
     kind: Annotated[str, _one_of(*NoteKind)]
     text: str
     backend: Annotated[str, _doc("Empty unless the note is about one backend")] = ""
+
+
+class Measure(StrEnum):
+    """A quantity of the traffic that may change, or may differ between servers."""
+
+    TRAFFIC = "traffic"  # responses per second
+    SERVERS = "servers in rotation"
+    RESPONSE_TIME = "response time"  # seconds
+    REDIRECTS = "3xx"  # this and the following are shares from 0 to 1
+    CLIENT_ERRORS = "4xx"
+    ERRORS = "5xx"
+
+
+class OwnResponse(StrEnum):
+    """Why HAProxy has responded by itself."""
+
+    DENIED = "denied"  # HAProxy counts a rate limit as a denial too
+    OTHER_4XX = "other 4xx"
+    REDIRECTED = "redirected"
+    UNROUTED = "unrouted"
+    NO_SERVER = "no server"
+
+
+MeasureName = Annotated[str, _one_of(*Measure)]
+ByClass = Annotated[Mapping[str, Count], _doc("Responses by 2xx, 3xx, 4xx and 5xx. A lost response is a 5xx")]
+ResponseTime = Annotated[float | None, _doc("Mean seconds until a server's response header. Null if unknown")]
+
+
+class DifferenceRow(Struct, frozen=True):
+    """A measure is markedly higher at one server than at the other servers of its backend."""
+
+    measure: MeasureName
+    own: float
+    peers: float
+    text: str
+
+
+class TrafficChangeRow(Struct, frozen=True):
+    """The last marked change of a measure. Traffic is per second, times are seconds, shares are 0 to 1."""
+
+    at: Time
+    measure: MeasureName
+    before: float
+    after: float
+    text: str
+
+
+class SampleRow(Struct, frozen=True):
+    """The responses of about ten seconds."""
+
+    at: Time
+    duration: Annotated[Count, _doc("Milliseconds")]
+    by_class: ByClass
+    response_time: ResponseTime
+
+
+class TrafficRow(Struct, frozen=True, kw_only=True):
+    """What clients have received in the last 15 s. A backend also has its last 15 minutes."""
+
+    responses: Count
+    per_second: float
+    by_class: ByClass
+    response_time: ResponseTime
+    is_time_upper_bound: Annotated[bool, _doc("The real response time may be far lower")]
+    from_haproxy: Annotated[
+        Mapping[str, Count], _doc(f"The responses that HAProxy itself has sent, by {', '.join(OwnResponse)}")
+    ]
+    text: str = ""
+    differences: tuple[DifferenceRow, ...] = ()
+    changes: Annotated[tuple[TrafficChangeRow, ...], _doc("Newest first")] = ()
+    history: Annotated[
+        tuple[SampleRow, ...], _doc("Oldest first. Samples without responses are omitted")
+    ] = ()
 
 
 class BackendRow(Struct, frozen=True, kw_only=True):
@@ -92,6 +166,7 @@ class BackendRow(Struct, frozen=True, kw_only=True):
     protected_paths: Annotated[
         tuple[str, ...], _doc("Where the running configuration requires basic_auth. / means everywhere")
     ] = ()
+    recent_traffic: Annotated[TrafficRow | None, _doc("Null if HAProxy does not respond")] = None
 
 
 class ServerRow(Struct, frozen=True, kw_only=True, gc=False):
@@ -123,6 +198,7 @@ class ServerRow(Struct, frozen=True, kw_only=True, gc=False):
     since: Time
     notes: Annotated[tuple[str, ...], _doc("Short notes that programs may match")]
     detail: Annotated[str, _doc("The notes, and every cause of a drain with its remedy, in words")] = ""
+    recent_traffic: Annotated[TrafficRow | None, _doc("Null for a TCP service")] = None
 
 
 class ReleasesRow(Struct, frozen=True):
@@ -217,8 +293,10 @@ class BalancerStatus(Struct, frozen=True, kw_only=True):
 
     severity: Severity = Severity.UNKNOWN
     headline: Annotated[str, _doc("The state of the traffic, in one line")] = ""
+    caveat: Annotated[str, _doc("Set if nearly all responses are 3xx or 4xx. It changes no severity")] = ""
     notes: tuple[NoteRow, ...] = ()
     backends: tuple[BackendRow, ...] = ()
+    without_backend: Annotated[TrafficRow | None, _doc("The requests that reached no backend")] = None
     releases: tuple[ReleasesRow, ...] = ()
     stopped_releases: tuple[StoppedReleaseRow, ...] = ()
     holds: tuple[HoldRow, ...] = ()

@@ -1,8 +1,10 @@
 """Words the status's notes: likely causes of an incident, each with its remedy. No I/O.
 
-A note changes no severity, exit code or readiness, because a healthy site can have the same facts. Any client
-can cause 4xx, and two load balancers may differ on purpose. `lb.status.reporter` gathers the facts when a
-command asks.
+A note changes no severity, exit code or readiness, because a healthy site can have the same facts. Two load
+balancers, for example, may differ on purpose. `lb.status.reporter` gathers the facts when a command asks.
+
+A wrong cause costs more than none. So a note states its observation first. It names a single cause only if
+the facts rule out the other usual causes, and otherwise lists them.
 """
 
 from collections import Counter, defaultdict
@@ -16,23 +18,30 @@ from lb.policy.traffic.findings import WAIT_ADVICE, Findings
 from lb.policy.view import Check, CheckState
 from lb.status.backends import KEPT_BECAUSE, BackendHealth, named
 from lb.status.model import NoteKind, NoteRow
+from lb.status.recent_changes import PastChange
 from lb.status.server_history import ServerEvent, ServerState
 
 MAX_NOTES = 20
 MIN_REQUESTS = 10
 """Fewer requests say nothing about the application."""
-NEARLY_ALL = 0.95
 MIN_OUTAGES, OUTAGE_WINDOW = 3, 600.0
 """A server is flapping if it has gone down so many times within so many seconds."""
 _READ_LOG = "read the application's log"
 _HANGING = (
-    "the application hangs, or the network drops large packets; "
+    "the application hangs or waits for a dependency, or the network drops large packets; "
     "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
 )
 _CLOSING = "connections to the servers fail or close without a response"
-_INVALID = "responses were invalid, incomplete or too late; search HAProxy's log for 'request failed'"
+_NO_RESPONSE = (
+    "requests got no complete response: the application has crashed, was too slow, sent an invalid response, "
+    "or closed an idle connection just as HAProxy reused it (raise its keep-alive timeout); "
+    "HAProxy's log shows all cases but the last"
+)
 _CHECK_REMEDIES = {
-    "SOCKERR": "check this host's routes, outbound firewall and file descriptor limit",
+    "SOCKERR": (
+        "the application may expect TLS or the PROXY protocol, or this host lacks a route, "
+        "an outbound firewall rule or file descriptors"
+    ),
     "L6RSP": "check that the application serves TLS on that port, with a certificate that HAProxy trusts",
     "L6TOUT": "check that the application serves TLS on that port, and is not overloaded",
     "L7RSP": f"the application may expect TLS or another protocol on that port: {_READ_LOG}",
@@ -40,17 +49,30 @@ _CHECK_REMEDIES = {
 }
 
 
-def traffic_notes(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[NoteRow]:
-    """Yield notes on what clients receive. `unrouted` is the number of recent requests without a route."""
+def traffic_notes(
+    backends: Sequence[BackendHealth], changes: Sequence[PastChange], now: float
+) -> Iterator[NoteRow]:
+    """Yield notes on why requests fail. `changes` are those of the servers, newest first."""
     for backend in backends:
         if backend.is_unserved and not backend.servers:
-            text = f"{backend.name} has no servers; an agent must join with a service of exactly that name"
+            text = f"{backend.name} has no servers; {_why_no_servers(backend.name, changes, now)}"
             yield NoteRow(NoteKind.NO_SERVERS, text, backend.name)
         if cause := _failure_cause(backend):
             yield NoteRow(NoteKind.FAILED_REQUESTS, f"{backend.name}: {cause}", backend.name)
-    # A scanner causes all of these notes on a healthy site, so only the most frequent case is shown.
-    if counts := dict(_without_page(backends, unrouted)):
-        yield max(counts, key=counts.__getitem__)
+
+
+def _why_no_servers(backend: str, changes: Sequence[PastChange], now: float) -> str:
+    last = next((each for each in changes if each.details.change.backend == backend), None)
+    if last is None:
+        return (
+            "no agent has offered a service of exactly that name: the name may differ, "
+            "the agents may not have joined, or the application may not have started"
+        )
+    change = last.details.change
+    return (
+        f"the last server, on {change.member}, was removed {duration_text(now - last.at)} ago "
+        f"({change.reason}); read the logs of the application and the agent on that host"
+    )
 
 
 def _failure_cause(backend: BackendHealth) -> str:
@@ -73,26 +95,9 @@ def _failure_cause(backend: BackendHealth) -> str:
         (is_closing and has_successes, f"{_CLOSING}, as after a crash or a restart; {_READ_LOG}"),
         (is_closing, f"{_CLOSING}; the application expects TLS or another protocol, or crashes; {_READ_LOG}"),
         (is_unexplained and do_requests_last and sent.errors, f"responses do not finish; {_HANGING}"),
-        (lacks_responses and not has_other_note, f"{sent.errors} recent {_INVALID}"),
+        (lacks_responses and not has_other_note, f"{sent.errors} recent {_NO_RESPONSE}"),
     )
     return next((text for applies, text in rules if applies), "")
-
-
-def _without_page(backends: Sequence[BackendHealth], unrouted: int) -> Iterator[tuple[NoteRow, int]]:
-    """Yield a note on each way in which clients get neither a page nor an error, with its requests."""
-    if unrouted:
-        total = unrouted + sum(backend.recent.total for backend in backends if backend.recent)
-        text = f"{unrouted} of {counted(total, 'recent request')} got 404: no route has their host and path"
-        yield NoteRow(NoteKind.UNROUTED, text), unrouted
-    for backend in backends:
-        name, sent = backend.name, backend.from_servers
-        threshold = max(MIN_REQUESTS, NEARLY_ALL * sent.total)
-        if sent.client_errors >= threshold:
-            text = f"{name} sends almost only 4xx; check its log and its allowed hosts"
-            yield NoteRow(NoteKind.CLIENT_ERRORS, text, name), sent.client_errors
-        if sent.redirects >= threshold:
-            text = f"{name} sends almost only 3xx; if redirects loop, check its HTTPS setup"
-            yield NoteRow(NoteKind.REDIRECTS, text, name), sent.redirects
 
 
 def finding_notes(findings: Findings, now: float) -> Iterator[NoteRow]:
@@ -160,7 +165,13 @@ def _check_failure(check: Check, request: CheckRequest) -> str:
     result = f"the health check {request.method} {path} gets status {status}"
     if status in (400, 421):
         host = f"for the Host {request.host}" if request.host else "without a Host header"
-        return f"{result} {host}; the application must allow the Host of the check and of clients"
+        return (
+            f"{result} {host}; the application does not allow that Host, or expects TLS or the PROXY protocol"
+        )
     if status >= 500:
         return f"{result}; the application or a dependency, such as its database, fails: {_READ_LOG}"
-    return f"{result}; give the health check a path that responds with 200 and needs no login"
+    if status == 429:
+        return f"{result}; a rate limiter counts the checks: exempt them, or raise health_check_interval"
+    if status in (401, 403):
+        return f"{result}; the path needs a login, or the application rejects the load balancer's address"
+    return f"{result}; the application lacks that path or rejects the request, or is another application"

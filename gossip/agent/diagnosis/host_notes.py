@@ -54,16 +54,18 @@ def listener_note(
     """
     failure = f"{balancer} cannot connect to {host_port(agent.host, port)}"
     at_port = [address for address, number in listeners if number == port]
-    if any(_accepts_for(address, agent.host) for address in at_port):
+    if accepting := [address for address in at_port if _accepts_for(address, agent.host)]:
         if unaccepted:
             return (
                 f"{failure}, because the application does not accept its connections ({unaccepted} wait); "
                 "the application is hung, suspended or overloaded: restart it"
             )
-        return (
-            f"{failure}, although the application listens on that port; "
-            f"allow TCP port {port} from {balancer} in the firewall"
-        )
+        causes = [f"a firewall may block TCP port {port} from {balancer}"]
+        if ":" not in agent.host and all(address.version == 6 for address in accepting):
+            causes.insert(0, "the listener may accept only IPv6 (try 0.0.0.0)")
+        causes.append("if the port is a container's, the application in it may listen only on 127.0.0.1")
+        listener = host_port(str(accepting[0]), port)
+        return f"{failure}, although a process listens on {listener}; {'; '.join(causes)}"
     if at_port:
         return (
             f"{failure}, because the application listens only on {host_port(str(at_port[0]), port)}; "

@@ -32,18 +32,19 @@ NO_BALANCER = HealthLine(Severity.UNKNOWN, "the cluster has no gossip-lb load ba
 @format_option
 @agent_options
 def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
-    """Show the health of each backend, this host's part in it, and deploys and drains.
+    """Show the health and traffic of each backend, this host's part in it, and deploys and drains.
 
     The command asks all load balancers, and shows the worst report. For every server's details, run
     'gossip-lb status' on a load balancer.
     """
-    from gossip.cli.tui.traffic import query_balancers, query_notes, query_traffic
+    from gossip.cli.tui.traffic import query_balancers, query_facts, query_notes, query_traffic
 
     unsupported = "does not support 'status': it is a Serf agent or an older gossip agent"
     with connected(rpc_addr, rpc_auth, doing="reading the status", unsupported=unsupported) as client:
         cluster = client.overview()
         source, lines = query_traffic(client, cluster, QUERY_TIMEOUT)
         host = query_balancers(client, HOST_HEALTH, [source], QUERY_TIMEOUT).get(source, []) if source else []
+        facts = query_facts(client, source, QUERY_TIMEOUT) if source else []
         stats = client.stats()
         notes = query_notes(client)
     faults = [*stats.get("network", {}).values(), *stats.get("keyring", {}).values()]
@@ -51,9 +52,9 @@ def status(output_format: str, rpc_addr: str, rpc_auth: str) -> int:
         faults.append(f"{RELOAD_REJECTED}: {rejection}")
     lines = _with_own_faults(lines or (NO_BALANCER,), faults)
     if output_format == "json":
-        show_json(_as_json(cluster, source, lines, host) | {"notes": notes})
+        show_json(_as_json(cluster, source, lines, host) | {"notes": notes, "facts": facts})
     else:
-        click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host, notes))))
+        click.echo("\n".join(map(printable, _as_text(cluster, source, lines, host, notes, facts))))
     return CLIENTS_AFFECTED if lines[0].severity in (Severity.CRITICAL, Severity.UNKNOWN) else DONE
 
 
@@ -70,6 +71,7 @@ def _as_text(
     lines: Sequence[HealthLine],
     host: Sequence[HealthLine],
     notes: Sequence[str],
+    facts: Sequence[str],
 ) -> Iterable[str]:
     from gossip.cli.hold_format import hold_texts
 
@@ -79,6 +81,7 @@ def _as_text(
     yield from (f"note: {text}" for text in notes)
     holds = (hold_texts(hold, cluster.now) for hold in cluster.holds)
     sections = {
+        "recent traffic": facts,
         f"this host ({cluster.observer})": [line.text for line in host],
         "deploys and drains": [text for what, how in holds for text in (what, f"  {how}")],
     }

@@ -6,10 +6,13 @@ from time import monotonic
 from typing import NamedTuple
 
 from gossip.drain.health_query import (
+    FACTS,
     HEALTH,
+    HOST_HEALTH,
     HealthLine,
     Severity,
     balancer_failed_text,
+    decode_facts,
     decode_health,
     worst_first,
 )
@@ -63,6 +66,18 @@ def query_traffic(client: Client, cluster: Overview, timeout: float) -> TrafficR
             "", tuple(HealthLine(Severity.UNKNOWN, balancer_failed_text(name)) for name in failed)
         )
     return worst_report(alive, query_balancers(client, HEALTH, alive, timeout))
+
+
+def query_facts(client: Client, balancer: str, timeout: float) -> list[str]:
+    """Return what the clients of `balancer` have recently received, or nothing after `timeout` seconds."""
+    request = SendQuery(
+        HOST_HEALTH, FACTS, nodes=(balancer,), wants_acks=False, timeout_ns=int(timeout * 1e9)
+    )
+    with suppress(CommandRefusedError):  # too many queries are running
+        for record in client.query(request):
+            if record.type == "response":
+                return decode_facts(record.payload)
+    return []
 
 
 def query_notes(client: Client) -> tuple[str, ...]:

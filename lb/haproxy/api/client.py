@@ -38,6 +38,8 @@ from lb.haproxy.config.parser import ServerAddress
 from lb.policy.view import ServerName, WorkerIdentity, WorkerView
 from lb.system.offload import offload
 
+LAST_READING_TIMEOUT = 0.5
+"""Seconds for which statistics may delay a reload. The reload may be the remedy for a hung worker."""
 DEFAULT_RELOAD_TIMEOUT = 5.0
 """Seconds to wait for a reload. Longer than the 2.2 s that the master takes to give up binding a listener."""
 HUNG_TIMEOUT = 15.0
@@ -205,6 +207,9 @@ class HAProxy:
         await self.master.wait_until_reachable(deadline)
         if not must_reload and not await self.describe_mismatch(config):
             return LoadResult(trio.current_time() - start)
+        # The worker's counters end with the reload, so count its responses since the last poll now.
+        with trio.move_on_after(LAST_READING_TIMEOUT), suppress(HAProxyError):
+            await self.observer.view()
         self._write_state(await self._build_state_file(config, before, states))
         try:
             worker = (await self.master.reload(deadline)).worker

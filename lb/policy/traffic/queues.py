@@ -17,6 +17,7 @@ from math import inf
 from typing import NamedTuple
 
 from gossip.drain.comparison import MIN_EXCESS, NO_ATTEMPTS, Attempts
+from lb.policy.response_time import RESOLUTION, remaining_share
 from lb.policy.view import RESPONSE_TIME_WINDOW, ServerView
 
 MIN_WAITING = 3
@@ -33,7 +34,6 @@ OVERTAKING_SHARE = 0.05
 """Responses overtake the waiting requests if they have slowed down by less than this share of the delay."""
 MAX_QUICK_TIME = 0.5
 """Seconds. A higher average may come from earlier long polls, and must not hide the start of a queue."""
-RESPONSE_TIME_RESOLUTION = 0.001
 MAX_ARRIVALS = 600
 """Polls whose requests are remembered. At five polls a second, a delay is at most two minutes."""
 
@@ -132,6 +132,6 @@ def _slowdown(before: _Average, latest: _Average) -> float:
     if latest.responses <= RESPONSE_TIME_WINDOW:
         earlier_weight = before.responses / latest.responses
     else:
-        earlier_weight = (1 - 1 / RESPONSE_TIME_WINDOW) ** (latest.responses - before.responses)
-    new_part = latest.seconds - RESPONSE_TIME_RESOLUTION - earlier_weight * before.seconds
+        earlier_weight = remaining_share(latest.responses - before.responses)
+    new_part = latest.seconds - RESOLUTION - earlier_weight * before.seconds
     return new_part / (1 - earlier_weight) - min(before.seconds, MAX_QUICK_TIME)

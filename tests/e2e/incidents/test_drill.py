@@ -155,7 +155,7 @@ def misspelt_backend(drill):
     drill.visit()
 
 
-@incident("responses were invalid", Step("lb-1", LOG, "response is invalid, too large"))
+@incident("sent an invalid response.*HAProxy's log", Step("lb-1", LOG, "response is invalid, too large"))
 def invalid_headers(drill):
     drill.start(MISTAKE="large header")
     drill.visit()
@@ -179,7 +179,7 @@ def wrong_port(drill):
     second_host(drill, bind="0.0.0.0:8000").start_agent()
 
 
-@incident("cannot connect.*firewall", Step("web-2", DOCTOR, "listens on that port.*firewall"))
+@incident("cannot connect.*firewall", Step("web-2", DOCTOR, "listens on 0.0.0.0:8001.*firewall"))
 def firewalled_application(drill):
     host = second_host(drill)
     host.system(f"iptables -A INPUT -p tcp --dport {PORT} -j DROP")
@@ -192,21 +192,22 @@ def rejected_health_check(drill):
     drill.visit()
 
 
-@incident("redirects loop")
+@incident("% of the recent responses were 3xx|gets only redirects.*100% 3xx")
 def redirect_loop(drill):
     drill.start(HTTPS_HOST=HOST)
     drill.visit()
 
 
 @incident(
-    r"^OK.*but read the notes.* (\d\d+) of \1 recent requests got 404: no route.*exmaple", is_quick=True
+    r"^OK.*but 100% of the recent responses were 4xx.*exmaple.*last (\d\d+), \1 got 404, because no route",
+    is_quick=True,
 )
 def misspelt_host(drill):
     drill.start(SETTINGS.replace("example", "exmaple"), hosts=1)
     drill.visit()
 
 
-@incident("^OK.*almost only 4xx.*had 4xx")
+@incident("^OK.*but 100% of the recent responses were 4xx.*responses/s: 100% 4xx")
 def rejected_visitors(drill):
     drill.start(f"[lb]\n{ROUTES}", ALLOWED_HOST="localhost")
     drill.visit()
@@ -228,7 +229,7 @@ def second_haproxy(drill):
     assert "WARN  another process" in drill.lb.output("gossip-lb check")
 
 
-@incident("^OK.*lb.toml have changes .*routes.*gossip-lb reload.*got 404.*an earlier configuration")
+@incident("^OK.*lb.toml have changes .*routes.*gossip-lb reload.*an earlier configuration.*got 404")
 def forgotten_reload(drill):
     drill.start(hosts=1)
     drill.lb.settings.write_text(f'{SETTINGS}"www.example.com" = "shop"\n')
@@ -282,7 +283,7 @@ def crash_loop(drill):
         load.wait_for(10)
 
 
-@incident("too late", Step("lb-1", LOG, "within timeout_server"))
+@incident("was too slow.*HAProxy's log", Step("lb-1", LOG, "within timeout_server"))
 def one_page_times_out(drill):
     drill.start(f'{SETTINGS}[lb.haproxy]\ntimeout_server = "2s"\n')
     drill.visit(rate=20)

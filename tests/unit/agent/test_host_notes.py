@@ -11,8 +11,9 @@ from gossip.wire.address import Address
 @pytest.mark.parametrize(
     ("own", "listener", "port", "expected"),
     [
-        ("10.0.0.1", "0.0.0.0", 80, "firewall"),
-        ("10.0.0.1", "::", 80, "firewall"),
+        ("10.0.0.1", "::", 80, "on [::]:80; the listener may accept only IPv6 (try 0.0.0.0); a firewall"),
+        ("fd00::1", "::", 80, "on [::]:80; a firewall"),
+        ("10.0.0.1", "0.0.0.0", 80, "on 0.0.0.0:80; a firewall"),
         ("10.0.0.1", "10.0.0.1", 80, "firewall"),
         ("10.0.0.1", "127.0.0.1", 80, "only on 127.0.0.1:80"),
         ("fd00::1", "0.0.0.0", 80, "only on 0.0.0.0:80"),

@@ -1,6 +1,14 @@
 """A response with notes fits its limit, and no release takes notes for health or health for notes."""
 
-from gossip.drain.health_query import MAX_RESPONSE_BYTES, HostNotes, decode_health, decode_notes, encode_notes
+from gossip.drain.health_query import (
+    MAX_RESPONSE_BYTES,
+    HostNotes,
+    decode_facts,
+    decode_health,
+    decode_notes,
+    encode_facts,
+    encode_notes,
+)
 
 
 def test_a_note_stays_one_line_and_a_long_note_is_left_out():
@@ -11,3 +19,9 @@ def test_a_note_stays_one_line_and_a_long_note_is_left_out():
 
 def test_other_lines_are_skipped():
     assert decode_notes(b"warning web: gets no requests\nport x\n\xff") == ([], [])
+
+
+def test_facts_fit_their_limit_and_an_older_response_has_none():
+    response = encode_facts(["x" * MAX_RESPONSE_BYTES, "a\ncritical b"])
+    assert (decode_facts(response), decode_health(response)) == (["a critical b"], [])
+    assert decode_facts(b"ok web at 10.0.0.1:80: gets 50% of the requests\n") == []

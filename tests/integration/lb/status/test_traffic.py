@@ -48,6 +48,8 @@ def test_every_display_leads_with_what_clients_receive(tmp_path, capsys):
                     (own,) = json.loads(failing.stdout)["servers"]
                     assert (failing.returncode, own["severity"]) == (3, "critical")
                     assert "gets 50% of the requests; 100% of its recent requests failed" in own["text"]
+                    facts = json.loads(failing.stdout)["facts"]
+                    assert "web on web-2: 5xx: 100% here, 0% at the other servers" in facts
             for attempt in Retry():
                 with attempt:
                     assert operator.status()["backends"][0]["kept_servers"] == {"web-2": "off"}

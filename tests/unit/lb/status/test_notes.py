@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from lb.decision_log import waits_and_remedies
 from lb.haproxy.config.parsed_config import parse_config
-from lb.policy.decision import PolicyPhase, PolicyState
+from lb.policy.decision import Change, ChangeDetails, PolicyPhase, PolicyState, Reason
 from lb.policy.error_rate import ErrorRates
 from lb.policy.health import Health
 from lb.policy.plan import Server
@@ -15,6 +15,7 @@ from lb.policy.view import Check, CheckState, Responses, ServerName, ServerView,
 from lb.status.backends import BackendJudge
 from lb.status.notes import check_notes, finding_notes, flapping_notes, traffic_notes
 from lb.status.peer_routing import routing_notes, summarize_routing
+from lb.status.recent_changes import PastChange
 from lb.status.server_history import ServerEvent, ServerState
 
 A = ServerName("web", "a")
@@ -24,34 +25,45 @@ FAILING = {"is_failing": True}
 
 
 @pytest.mark.parametrize(
-    ("sent", "facts", "unrouted", "expected"),
+    ("sent", "facts", "expected"),
     [
-        (Responses(100, 1, 1, 1, client_errors=94), {"sending_5xx": ("a",), "waiting": 50}, 0, None),
-        (Responses(9, client_errors=9), {}, 0, None),
-        (Responses(100, client_errors=95), {}, 94, "only 4xx"),
-        (Responses(100, client_errors=95), {}, 96, "96 of 196 recent requests got 404"),
-        (Responses(10, redirects=10), {}, 0, "only 3xx"),
-        (Responses(), {"waiting": 9}, 0, None),
-        (Responses(5, 5), {"waiting": 10}, 0, "10 requests get no"),
-        (Responses(5), {"waiting": 10, "excess_delay": 3}, 0, "requests queue"),
-        (Responses(5, 5), FAILING | {"sending_5xx": ("a",), "waiting": 10}, 0, "5xx; read its log on a"),
-        (Responses(abandoned=20), FAILING, 0, "give up"),
-        (Responses(5, 5, retried=15), FAILING, 0, "expects TLS"),
-        (Responses(9, 5, retried=15), FAILING, 0, "a restart"),
-        (Responses(100, 2), {}, 0, None),
-        (Responses(100, 3), {}, 0, "too late"),
-        (Responses(100, 3), {"sending_5xx": ("a",)}, 0, None),
-        (Responses(5, 5, retried=15), FAILING | {"down": 1}, 0, None),
-        (Responses(5, 5), {"failing": ("a",)}, 0, "invalid"),
-        (Responses(20, 20), FAILING | {"requests": 19}, 0, "invalid"),
-        (Responses(20, 20), FAILING | {"requests": 20}, 0, "MTU"),
-        (Responses(5, 5), FAILING | {"backlogged": ("a",)}, 0, None),
-        (Responses(), {"healthy": 0, "serving": 0}, 0, "has no servers"),
+        (Responses(100, 1, 1, 1, client_errors=94), {"sending_5xx": ("a",), "waiting": 50}, None),
+        (Responses(100, client_errors=100), {}, None),
+        (Responses(), {"waiting": 9}, None),
+        (Responses(5, 5), {"waiting": 10}, "10 requests get no"),
+        (Responses(5), {"waiting": 10, "excess_delay": 3}, "requests queue"),
+        (Responses(5, 5), FAILING | {"sending_5xx": ("a",), "waiting": 10}, "5xx; read its log on a"),
+        (Responses(abandoned=20), FAILING, "give up"),
+        (Responses(5, 5, retried=15), FAILING, "expects TLS"),
+        (Responses(9, 5, retried=15), FAILING, "a restart"),
+        (Responses(100, 2), {}, None),
+        (Responses(100, 3), {}, "keep-alive timeout"),
+        (Responses(100, 3), {"sending_5xx": ("a",)}, None),
+        (Responses(5, 5, retried=15), FAILING | {"down": 1}, None),
+        (Responses(5, 5), {"failing": ("a",)}, "invalid"),
+        (Responses(20, 20), FAILING | {"requests": 19}, "invalid"),
+        (Responses(20, 20), FAILING | {"requests": 20}, "MTU"),
+        (Responses(5, 5), FAILING | {"backlogged": ("a",)}, None),
+        (Responses(), {"healthy": 0, "serving": 0}, "has no servers"),
     ],
 )
-def test_traffic_has_at_most_the_expected_note(sent, facts, unrouted, expected):
-    notes = traffic_notes([replace(WEB, recent=sent, from_servers=sent, **facts)], unrouted)
+def test_traffic_has_at_most_the_expected_note(sent, facts, expected):
+    notes = traffic_notes([replace(WEB, recent=sent, from_servers=sent, **facts)], [], 0)
     assert [str(expected) in note.text for note in notes] == ([True] if expected else [])
+
+
+def test_backend_whose_servers_have_gone_is_not_blamed_on_the_service_name():
+    def removal(at, member, backend):
+        return PastChange(
+            at, "", "removed", ChangeDetails(Change(member, Reason.LEFT, backend=backend), (), 0, Health.UP)
+        )
+
+    empty = replace(WEB, healthy=0, serving=0)
+    changes = [removal(9, "c", "api"), removal(8, "b", "web"), removal(7, "a", "web")]
+    [note] = traffic_notes([empty], changes, 20)
+    assert "the last server, on b, was removed 12 s ago (left); read the logs" in note.text
+    [note] = traffic_notes([empty], changes[:1], 20)
+    assert "no agent has offered a service of exactly that name" in note.text
 
 
 @pytest.mark.parametrize(
@@ -59,11 +71,13 @@ def test_traffic_has_at_most_the_expected_note(sent, facts, unrouted, expected):
     [
         (CheckState.REFUSED, "L4CON", None, "nothing accepts connections at 10.0.0.1:80"),
         (CheckState.UNREACHABLE, "L4TOUT", None, "firewall"),
-        (CheckState.FAILED, "SOCKERR", None, "routes"),
+        (CheckState.FAILED, "SOCKERR", None, "TLS or the PROXY protocol, or this host lacks a route"),
         (CheckState.FAILED, "L7RSP", None, "TLS"),
         (CheckState.FAILED, "NEW", None, "log"),
         (CheckState.FAILED, "L7STS", 400, "GET /up gets status 400 for the Host a.example"),
-        (CheckState.FAILED, "L7STS", 404, "a path that responds with 200"),
+        (CheckState.FAILED, "L7STS", 404, "lacks that path"),
+        (CheckState.FAILED, "L7STS", 401, "login"),
+        (CheckState.FAILED, "L7STS", 429, "rate limiter"),
         (CheckState.FAILED, "L7STS", 500, "database"),
     ],
 )

@@ -1,0 +1,167 @@
+"""Keeps the last 15 minutes of each backend's traffic, and finds where it has changed markedly. No I/O.
+
+The samples come from `ErrorRates`, whose counts continue across reloads of HAProxy.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+from math import inf
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from gossip.system.wall_clock import WallClock, duration
+from lb.policy.view import NO_RESPONSES, Responses
+from lb.status.model import Measure, SampleRow, TrafficChangeRow
+from lb.status.traffic_facts import COMPARED, MARKED_FACTOR, is_markedly_higher, value_of
+from lb.status.traffic_text import change_text
+
+SAMPLE_TIME = 10.0
+HISTORY_TIME = 900.0
+COMPARED_SAMPLES = 3
+"""Samples before and after a moment that are compared."""
+MARKED_RESPONSES = 20
+"""The traffic must differ by this many responses in the shorter of two periods. Less may be one page."""
+
+
+class Reading(NamedTuple):
+    """A backend's `total` responses, the `recent` responses of its servers, and its `servers` in rotation."""
+
+    total: Responses
+    recent: Responses = NO_RESPONSES
+    servers: int = 0
+
+
+class Sample(Struct, frozen=True, gc=False):
+    """The responses between two times on the monotonic clock, and the serving servers at the end."""
+
+    start: float
+    end: float
+    responses: Responses
+    servers: int
+
+
+class Change(NamedTuple):
+    """`measure` has changed markedly at about the time `at`."""
+
+    at: float
+    measure: Measure
+    before: float
+    after: float
+
+
+class TrafficHistory:
+    """The samples of each backend, oldest first."""
+
+    def __init__(self) -> None:
+        self._samples: dict[str, deque[Sample]] = {}
+        self._totals: Mapping[str, Responses] = {}
+        self._recorded_at = -inf
+
+    def is_due(self, now: float) -> bool:
+        """Return whether the current sample is complete."""
+        return now >= self._recorded_at + SAMPLE_TIME
+
+    def record(self, readings: Mapping[str, Reading], now: float) -> None:
+        """End the current sample of each backend. The backends that `readings` lacks are forgotten."""
+        samples = {}
+        for name, reading in readings.items():
+            samples[name] = self._samples.get(name) or deque(maxlen=int(HISTORY_TIME / SAMPLE_TIME))
+            samples[name].extend(self._current(name, reading, now))
+        self._samples = samples
+        self._totals = {name: reading.total for name, reading in readings.items()}
+        self._recorded_at = now
+
+    def samples(self, name: str, reading: Reading, now: float) -> list[Sample]:
+        """Return the samples of a backend. The current sample is included once it is half complete."""
+        samples = [each for each in tuple(self._samples.get(name, ())) if each.end > now - HISTORY_TIME]
+        if now >= self._recorded_at + SAMPLE_TIME / 2:
+            samples += self._current(name, reading, now)
+        return samples
+
+    def _current(self, name: str, reading: Reading, now: float) -> Iterator[Sample]:
+        if name not in self._totals:
+            return
+        has_restarted = reading.total.total < self._totals[name].total  # HAProxy has lacked the backend
+        responses = reading.total if has_restarted else reading.total - self._totals[name]
+        responses = replace(responses, timed=reading.recent.timed, seconds=reading.recent.seconds)
+        yield Sample(self._recorded_at, now, responses, reading.servers)
+
+
+def last_changes(samples: Sequence[Sample]) -> list[Change]:
+    """Return the last marked change of each measure, newest first."""
+    changes = [
+        Change(after.end, Measure.SERVERS, before.servers, after.servers)
+        for before, after in pairwise(samples)
+        if before.servers != after.servers
+    ][-1:]
+    if any(each.responses.total for each in samples):
+        moments = list(_moments(samples))
+        changes += filter(None, (_last_change(each, moments) for each in (Measure.TRAFFIC, *COMPARED)))
+    return sorted(changes, key=lambda change: -change.at)
+
+
+class _Period(NamedTuple):
+    responses: Responses
+    seconds: float
+
+    def value_of(self, measure: Measure) -> float:
+        if measure is Measure.TRAFFIC:
+            return self.responses.total / self.seconds
+        return value_of(measure, self.responses)
+
+    def is_markedly_higher(self, measure: Measure, other: "_Period") -> bool:
+        if measure is not Measure.TRAFFIC:
+            return is_markedly_higher(measure, self.responses, other.responses)
+        higher, lower = self.value_of(measure), other.value_of(measure)
+        extra_responses = (higher - lower) * min(self.seconds, other.seconds)
+        return higher >= MARKED_FACTOR * lower and extra_responses >= MARKED_RESPONSES
+
+
+def _moments(samples: Sequence[Sample]) -> Iterator[tuple[float, _Period, _Period]]:
+    """Yield the middle of each sample, newest first, with the periods before and after that sample.
+
+    A change usually falls inside a sample, so that sample has neither the old value nor the new one.
+    """
+    for position in range(len(samples) - 2, 0, -1):
+        before = samples[max(0, position - COMPARED_SAMPLES) : position]
+        after = samples[position + 1 : position + 1 + COMPARED_SAMPLES]
+        yield (samples[position].start + samples[position].end) / 2, _period(before), _period(after)
+
+
+def _period(samples: Sequence[Sample]) -> _Period:
+    return _Period(
+        sum((each.responses for each in samples), NO_RESPONSES), samples[-1].end - samples[0].start
+    )
+
+
+def _last_change(measure: Measure, moments: Sequence[tuple[float, _Period, _Period]]) -> Change | None:
+    """Return the last change of `measure`. Of the moments in a row that show it, take the clearest."""
+    found: list[Change] = []
+    for at, before, after in moments:
+        has_risen = after.is_markedly_higher(measure, before)
+        is_marked = has_risen or before.is_markedly_higher(measure, after)
+        if found and (not is_marked or has_risen != (found[0].after > found[0].before)):
+            break
+        if is_marked:
+            found.append(Change(at, measure, before.value_of(measure), after.value_of(measure)))
+    return max(found, key=lambda change: abs(change.after - change.before), default=None)
+
+
+def change_row(change: Change, clock: WallClock) -> TrafficChangeRow:
+    """Return `change` as the status shows it."""
+    values = round(change.before, 4), round(change.after, 4)
+    return TrafficChangeRow(
+        clock.moment(change.at), change.measure, *values, change_text(change.measure, *values)
+    )
+
+
+def sample_row(sample: Sample, clock: WallClock) -> SampleRow:
+    """Return `sample` as the status shows it."""
+    responses = sample.responses
+    time = round(value_of(Measure.RESPONSE_TIME, responses), 4) if responses.timed else None
+    return SampleRow(
+        clock.moment(sample.start), duration(sample.end - sample.start), responses.by_class, time
+    )

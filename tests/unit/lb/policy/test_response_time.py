@@ -1,0 +1,119 @@
+"""The recent response time follows from HAProxy's rounded moving average."""
+
+from math import ceil
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lb.policy.error_rate import ErrorRates
+from lb.policy.response_time import estimate
+from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
+
+A = ServerName("web", "a")
+
+
+class Server:
+    """A server's counters, with the integer arithmetic of HAProxy's ``swrate_add_dynamic``."""
+
+    def __init__(self):
+        self.rates, self.now, self.pid = ErrorRates(), 0, 1
+        self.headers = self.open = self.sum = 0
+        self.poll()
+
+    def start(self, count):
+        self.headers += count
+        self.open += count
+
+    def end(self, count, milliseconds):
+        for _ in range(count):
+            self.open -= 1
+            self.sum += milliseconds - (ceil(self.sum / 1024) if self.headers > 1024 else 0)
+
+    def serve(self, per_second, milliseconds, seconds=16):
+        for _ in range(seconds):
+            for _ in range(per_second):
+                self.start(1)
+                self.end(1, milliseconds)
+            self.poll()
+
+    def poll(self):
+        self.now += 1
+        average = ceil(self.sum / min(self.headers, 1024)) / 1000 if self.headers else 0.0
+        counters = {
+            "responses": self.headers,
+            "attempts": AttemptCounters(self.headers),
+            "requests": self.open,
+        }
+        self.view = ServerView(Traffic.ACTIVE, response_time=average, **counters)
+        self.rates.observe(WorkerView(WorkerIdentity(self.pid, 0), self.now, {A: self.view}))
+
+    @property
+    def time(self):
+        return estimate(self.rates.recent(A, self.now), self.view)
+
+
+@given(st.sampled_from([0, 30, 1000, 3000]), st.integers(1, 100), st.integers(10, 3000))
+def test_steady_response_time_is_right_at_any_rate(earlier, per_second, milliseconds):
+    server = Server()
+    server.serve(earlier, milliseconds, seconds=1)
+    server.serve(per_second, milliseconds)
+    assert server.time == (pytest.approx(milliseconds / 1000, rel=0.2), False)
+
+
+@pytest.mark.parametrize("earlier", [50, 1020, 3000])
+@pytest.mark.parametrize(("per_second", "before", "after"), [(1, 10, 3000), (2, 3000, 300), (100, 500, 20)])
+def test_change_shows_although_the_average_lags(earlier, per_second, before, after):
+    server = Server()
+    server.serve(earlier, before, seconds=1)
+    server.serve(per_second, after)
+    assert server.time == (pytest.approx(after / 1000, rel=0.2), False)
+
+
+def test_few_quick_responses_after_slow_ones_give_only_a_bound():
+    server = Server()
+    server.serve(3000, 2000, seconds=1)
+    server.serve(1, 5)
+    assert server.time.is_upper_bound
+    assert 0.005 <= server.time.seconds < 0.15
+
+
+def test_imprecise_rise_is_shown_instead_of_the_old_average():
+    server = Server()
+    server.serve(3000, 10, seconds=1)
+    server.serve(1, 200)
+    assert server.time == (pytest.approx(0.2, abs=0.07), False)
+
+
+def test_streams_distort_nothing_when_they_begin_or_while_they_are_open():
+    server = Server()
+    server.serve(3000, 200, seconds=1)
+    server.serve(20, 200)
+    server.start(500)
+    server.serve(20, 400)
+    assert server.time.seconds == pytest.approx(0.4, rel=0.05)
+    server.end(500, 400)
+    server.serve(20, 400, seconds=2)
+    assert server.time.seconds == pytest.approx(0.4, rel=0.05)
+
+
+def test_time_continues_across_a_reload():
+    server = Server()
+    server.serve(100, 50)
+    server.pid, server.headers, server.sum = 2, 0, 0
+    server.serve(100, 50, seconds=3)
+    assert server.time.seconds == pytest.approx(0.05, rel=0.05)
+
+
+def test_server_without_finished_responses_has_no_time():
+    server = Server()
+    server.start(3)
+    server.poll()
+    assert server.time is None
+
+
+@pytest.mark.parametrize(("idle", "span"), [(0, 15.9), (20, 15)])
+def test_span_covers_the_whole_first_bucket(idle, span):
+    server = Server()
+    server.serve(10, 50, seconds=30)
+    assert server.rates.span(A, server.now + 0.9 + idle) == pytest.approx(span)

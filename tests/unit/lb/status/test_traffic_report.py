@@ -1,0 +1,230 @@
+"""The facts about traffic, from HAProxy's statistics to the words of the status."""
+
+from collections import Counter, defaultdict
+
+import pytest
+
+from gossip.deploy_host.real_host import run_blocking
+from gossip.drain.health_query import Severity
+from gossip.system.wall_clock import WallClock
+from lb.cli.format_status import WIDTH, format_status
+from lb.haproxy.api import show_stat
+from lb.policy.error_rate import ErrorRates
+from lb.policy.view import WorkerIdentity, WorkerView
+from lb.status.model import BackendRow, CommandStatus, Digests, ServerRow
+from lb.status.traffic_report import TrafficReport, main_facts
+
+COUNTERS = ("stot", "dreq", "hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx")
+FRONTEND, BACKEND, NO_ROUTE = ("http", "FRONTEND", 0), ("web", "BACKEND", 1), ("no:route", "BACKEND", 1)
+
+
+class Site:
+    """A backend whose statistics are polled every second."""
+
+    def __init__(self, servers="abc"):
+        self.rates, self.now, self.pid, self.servers = ErrorRates(), 0, 1, list(servers)
+        self.report, self.counts = TrafficReport(self.rates), defaultdict(Counter)
+        self.run(1)
+
+    def send(self, where, status, count, milliseconds=10, is_denied=False):
+        """Count responses of the server `where`, or HAProxy's own in a frontend or a backend."""
+        rows = {FRONTEND, where} if isinstance(where, tuple) else {FRONTEND, BACKEND, ("web", where, 2)}
+        for row in rows:
+            added = {"stot": count, f"hrsp_{status // 100}xx": count, "dreq": count * is_denied}
+            self.counts[row].update(added, milliseconds=count * milliseconds)
+
+    def healthy(self, count=3):
+        return [(name, 200, count) for name in self.servers]
+
+    def run(self, seconds, *each_second):
+        for _ in range(seconds):
+            for responses in each_second:
+                self.send(*responses)
+            self.now += 1
+            rows = [FRONTEND, BACKEND, NO_ROUTE, *(("web", name, 2) for name in self.servers)]
+            table = "\n".join(
+                [f"# pxname,svname,type,status,scur,rtime,{','.join(COUNTERS)}", *map(self.line, rows)]
+            )
+            self.view = WorkerView(
+                WorkerIdentity(self.pid, 0), self.now, *run_blocking(show_stat.parse(table))
+            )
+            self.rates.observe(self.view)
+            if self.report.history.is_due(self.now):
+                self.report.record(self.view, ["web"], self.now)
+
+    def line(self, row):
+        counts = self.counts[row]
+        average = counts["milliseconds"] // max(counts["stot"], 1)
+        return ",".join(map(str, (*row, "UP", 0, average, *(counts[name] for name in COUNTERS))))
+
+    @property
+    def status(self):
+        numbers = dict.fromkeys(("servers", "healthy", "drained", "down", "serving"), 0)
+        rates = {"responses_per_second": 0, "errors_per_second": 0}
+        backend = BackendRow(name="web", severity=Severity.OK, summary="web", routes=(), **numbers, **rates)
+        row = {"backend": "web", "address": "", "gossip": "alive", "haproxy": "UP", "sessions": 0, "since": 1}
+        servers = tuple(
+            ServerRow(name=each, member=each, notes=(), share=33.3, **row) for each in self.servers
+        )
+        texts = dict.fromkeys(("phase", "waits_for", "remedy", "problem"), "")
+        rest = {"since": 1, "drifted": {}, "changes": (), "digests": Digests("a", "a", "a"), "frozen": None}
+        status = CommandStatus(
+            severity=Severity.OK,
+            headline="web",
+            backends=(backend,),
+            servers=servers,
+            verdict="ok",
+            drained=(),
+            **texts,
+            **rest,
+        )
+        return self.report.add_to(status, self.view, WallClock(self.now, self.now), self.now)
+
+    @property
+    def web(self):
+        return self.status.backends[0].recent_traffic
+
+    @property
+    def changes(self):
+        return [change.text for change in self.web.changes]
+
+    @property
+    def differences(self):
+        return {
+            each.name: [d.text for d in each.recent_traffic.differences]
+            for each in self.status.servers
+            if each.recent_traffic.differences
+        }
+
+
+def test_healthy_backend_has_one_line_of_facts_and_fits_80_columns():
+    site = Site(["059bc99e44ed", "web-2", "a-name-of-18-chars"])
+    site.run(100, *site.healthy(30))
+    lines = format_status(site.status, site.now).splitlines()
+    assert lines[0] == "OK: web"
+    assert lines[5] == "  90 responses/s: 100% 2xx; response time 10 ms"
+    assert [line.split()[5:10] for line in lines[7:]] == [["30", "0%", "0%", "0%", "10ms"]] * 3
+    assert max(map(len, lines)) <= WIDTH
+
+
+@pytest.mark.parametrize(
+    ("odd", "text"),
+    [
+        (("b", 404, 2), "4xx: 40% here, 0% at the other servers"),
+        (("b", 302, 3), "3xx: 50% here, 0% at the other servers"),
+        (("b", 500, 1), "5xx: 25% here, 0% at the other servers"),
+        (("b", 200, 3, 5990), "response time: 3 s here, 10 ms at the other servers"),
+    ],
+)
+def test_server_that_differs_from_its_peers_is_named(odd, text):
+    site = Site()
+    site.run(30, *site.healthy(), odd)
+    assert site.differences == {"b": [text]}
+    assert text in " ".join(format_status(site.status, site.now).split())
+    assert next(main_facts(site.status, site.now)) == f"web on b: {text}"
+
+
+@pytest.mark.parametrize(
+    "traffic",
+    [
+        [("a", 404, 5), ("b", 404, 5), ("c", 404, 6)],
+        [("a", 200, 100), ("b", 200, 100), ("b", 404, 4)],
+        [("b", 200, 3, 190)],
+        [("a", 200, 30, 1000), ("b", 200, 30, 1500), ("c", 200, 30, 1000)],
+    ],
+    ids=["a scanner", "a small share", "an unnoticeable time", "a similar time"],
+)
+def test_ordinary_variation_is_no_difference(traffic):
+    site = Site()
+    site.run(30, *site.healthy(), *traffic)
+    assert site.differences == {}
+
+
+def test_a_few_responses_are_not_compared():
+    site = Site()
+    site.run(1, ("a", 200, 50), ("b", 404, 4, 3000))
+    assert site.differences == {}
+
+
+def test_own_responses_are_counted_where_haproxy_sent_them():
+    site = Site()
+    own = [(BACKEND, 429, 4, 0, True), (BACKEND, 401, 1), (BACKEND, 301, 2), (BACKEND, 503, 3)]
+    early = [(FRONTEND, 403, 5, 0, True), (FRONTEND, 308, 6), (NO_ROUTE, 404, 7), (FRONTEND, 200, 9)]
+    site.run(30, ("a", 404, 1), ("b", 302, 1), ("c", 500, 1), *own, *early)
+    assert site.web.from_haproxy == {"denied": 60, "other 4xx": 15, "redirected": 30, "no server": 45}
+    assert site.web.by_class == {"2xx": 0, "3xx": 45, "4xx": 90, "5xx": 60}
+    assert site.status.without_backend.from_haproxy == {"unrouted": 105, "denied": 75, "redirected": 90}
+    text = " ".join(format_status(site.status, site.now).split())
+    assert "HAProxy itself answered: of the last 195, 60 denied or rate-limited by a rule;" in text
+    assert "reached no backend 18 responses/s: 33% 3xx, 67% 4xx;" in text
+    assert list(main_facts(site.status, site.now))[-1].startswith("without a backend: 18 responses/s")
+
+
+@pytest.mark.parametrize(
+    ("denied", "pages", "caveat"), [(9, 1, ", but 90% of the recent responses were 4xx"), (8, 1, "")]
+)
+def test_first_line_says_if_nearly_no_client_gets_a_page(denied, pages, caveat):
+    site = Site()
+    site.run(30, (FRONTEND, 429, denied, 0, True), ("a", 200, pages))
+    assert format_status(site.status, site.now).splitlines()[0] == f"OK: web{caveat}"
+
+
+@pytest.mark.parametrize("offset", [0, 3, 7])
+@pytest.mark.parametrize(
+    ("after", "texts"),
+    [
+        ([], ["traffic fell from 9/s to 0/s"]),
+        ([("a", 200, 30)], ["traffic rose from 9/s to 30/s"]),
+        ([("a", 200, 6), ("b", 500, 3)], ["5xx rose from 0% to 33%"]),
+        ([(BACKEND, 429, 9, 0, True)], ["4xx rose from 0% to 100%"]),
+        ([("a", 200, 14), ("a", 404, 0)], []),
+    ],
+)
+def test_last_marked_change_has_its_time_and_both_values(offset, after, texts):
+    site = Site()
+    site.run(100 + offset, *site.healthy())
+    changed_at = site.now
+    site.run(25, *after)
+    assert [text.partition(" to ")[0] for text in site.changes] == [
+        text.partition(" to ")[0] for text in texts
+    ]
+    site.run(200, *after)
+    assert site.changes == texts
+    assert [change.at / 1000 for change in site.web.changes] == [pytest.approx(changed_at, abs=10)] * len(
+        texts
+    )
+
+
+def test_change_of_the_response_time_is_shown_with_its_age():
+    site = Site("a")
+    site.run(60, ("a", 200, 2, 100))
+    site.run(130, ("a", 200, 2, 2000))
+    assert "response time rose from 100 ms to 2 s (2 min ago)" in format_status(site.status, site.now)
+
+
+def test_only_the_last_change_of_a_measure_is_shown():
+    site = Site()
+    site.run(60, *site.healthy())
+    site.run(60, ("a", 500, 9))
+    site.run(60, *site.healthy())
+    assert site.changes == ["5xx fell from 100% to 0%"]
+
+
+def test_lost_server_is_a_change_without_any_traffic():
+    site = Site("ab")
+    site.run(30)
+    site.servers.pop()
+    site.run(6)
+    assert site.changes == ["servers in rotation fell from 2 to 1"]
+
+
+def test_history_keeps_15_minutes_across_a_reload():
+    site = Site()
+    site.run(100, ("a", 500, 9))
+    site.run(500, *site.healthy())
+    site.pid, site.counts = 2, defaultdict(Counter)
+    site.run(500, *site.healthy())
+    history = site.web.history
+    assert sum(sample.duration for sample in history) == 900_000
+    assert {tuple(sample.by_class.values()) for sample in history} == {(90, 0, 0, 0)}
+    assert (site.changes, history[-1].response_time) == ([], 0.01)
