@@ -50,5 +50,5 @@ async def test_responses_are_counted_by_class_and_origin_across_a_reload(site):
         async for attempt in Retry():
             with attempt:
                 await get(site)
-                [server] = (await scene.balancer._reporter.read()).servers
+                [server] = (await scene.balancer._control_plane._reporter.read()).servers
                 assert server.recent_traffic.response_time >= 0.02
