@@ -39,11 +39,15 @@ class BackendLines(Struct, frozen=True):
 
 
 def assemble(name: str, proxy: Proxy | None, tuning: Tuning, features: Features, mode: Mode) -> BackendLines:
-    """Return the lines of the backend `name`. `proxy` has its other lines, and is None for the draft."""
+    """Return the lines of the backend `name`. `proxy` has its other lines.
+
+    Without `proxy`, the lines are for the *draft*: a first rendering, from which those other lines are read.
+    """
     cookie_rules, cookie_server_rules = _cookie_rules(features)
     old_worker_rule, renewal = _old_worker_rules(name, proxy, features)
     retries = [] if tuning.retries is None else [f"retries {tuning.retries}"]
     failover = _failover_lines(tuning)
+    non_sticky_options: list[str] = []
     # An option's position has no effect. Each mode keeps its released order, so an upgrade reloads nothing.
     if mode is Mode.USER_MANAGED:
         options = [*retries, *failover, old_worker_rule, *_server_lines(*tuning.checks, tuning.tolerance)]
@@ -51,12 +55,13 @@ def assemble(name: str, proxy: Proxy | None, tuning: Tuning, features: Features,
         options = [*failover, *_server_lines(*tuning.checks), *retries]  # the template prints the tolerance
         renewal = [_RENEWAL_COMMENT, *renewal] if renewal else []
         if not tuning.is_sticky:  # the template's comment above `options` is about sticky clients
-            cookie_rules += (*(page.REDISPATCH_COMMENT if tuning.redispatch else ()), *options)
+            non_sticky_options = [*(page.REDISPATCH_COMMENT if tuning.redispatch else ()), *options]
             options = []
     phases = {
         "retry guard": [_RETRY_GUARD] if tuning.guards_retries else [],
         "maintenance": _maintenance_rules(features.maintenance_page),
         "cookie": cookie_rules,
+        "options": non_sticky_options,
         "cookie renewal": renewal,
         "waiting": features.wait_lines,  # the second pass of a waiting request skips all later rules
         "password": features.auth_rules,

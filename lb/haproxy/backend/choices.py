@@ -71,6 +71,10 @@ def read_draft(draft: Proxy, own_lines: Iterable[str], timeout_connect: str) -> 
 
     `own_lines` come from the settings, and count even if they repeat a default. A line of the template counts
     only if the operator has edited it. `timeout_connect` is the value that the template was given.
+
+    Leaving out the template's lines is enough for most options. But for retries and check timing, a missing
+    line is an edit too, and the template's ``default-server`` line has several options. So those fields come
+    from a comparison of the whole draft with the template.
     """
     lines = [Line(0, text, split_words(text)) for text in own_lines]
     lines += released_lines.chosen_lines(draft, timeout_connect)
@@ -103,11 +107,14 @@ def affinity_of(proxy: Proxy) -> Affinity:
     algorithm = "".join(balance.words[1:2]) if balance else ""
     if algorithm and not algorithm.startswith(_UNHASHED):
         return Affinity.HASH
-    return Affinity.SESSION if has_persistence(proxy) else Affinity.NONE
+    return Affinity.SESSION if has_sticky_sessions(proxy) else Affinity.NONE
 
 
-def has_persistence(proxy: Proxy) -> bool:
-    """Return whether a rule ties clients to a server. A page cookie does not, because pages are balanced."""
+def has_sticky_sessions(proxy: Proxy) -> bool:
+    """Return whether a rule ties clients to a server. A page cookie does not, because pages are balanced.
+
+    ``persist`` is ``persist rdp-cookie``. The unrelated ``option persist`` is `Proxy.pins_requests`.
+    """
     rules = _placement_rules(proxy, "cookie", "stick", "persist", "use-server")
     return not all(map(released_lines.is_page_cookie_rule, rules))
 
@@ -155,6 +162,7 @@ def _fails_over(proxy: Proxy, failure: str) -> bool:
 
 def _check_timing_lines(proxy: Proxy) -> Iterator[Line]:
     """Yield the lines that decide how soon a server of `proxy` is marked DOWN or UP."""
+    # Each check of a hung server lasts this long, so another ``fall`` would change the operator's total.
     if timeout := proxy.find("timeout", "check"):
         yield timeout
     static_servers = (line for line in proxy.section.lines if line.words[0] == "server")

@@ -3,11 +3,13 @@
 from collections.abc import Mapping
 
 from lb.haproxy.backend import released_lines
-from lb.haproxy.backend.choices import affinity_of, has_persistence
+from lb.haproxy.backend.choices import affinity_of, has_sticky_sessions
 from lb.haproxy.backend.cookies import page
 from lb.haproxy.backend.waiting.blockers import state_fetches
+from lb.haproxy.backend.waiting.plan import NO_WAIT_LINES
 from lb.haproxy.backend.waiting.script import BACKEND_ACTION, NO_SERVER_RULE
 from lb.haproxy.config.parsed_config import ParsedConfig
+from lb.haproxy.config.parser import Section
 from lb.haproxy.config.proxy import Proxy
 from lb.policy.holds import BackendTraits
 from lb.policy.traffic.inputs import BackendRules
@@ -19,7 +21,7 @@ def read_traits(config: ParsedConfig | None, backend: str) -> BackendTraits:
     if proxy is None:
         return BackendTraits(may_abort_requests=config is None)
     return BackendTraits(
-        has_sessions=has_persistence(proxy) or has_page_cookie(proxy),
+        has_sessions=has_sticky_sessions(proxy) or has_page_cookie(proxy),
         requests_wait=waits_for_server(proxy),
         may_select_primary=_may_select_primary(proxy),
         may_abort_requests=proxy.aborts_requests,
@@ -59,6 +61,16 @@ def waits_for_server(proxy: Proxy) -> bool:
     """Return whether the requests of `proxy` wait while it has no server."""
     rules = ("http-request", BACKEND_ACTION), NO_SERVER_RULE.split()
     return any(proxy.find(*words) is not None for words in rules)
+
+
+def marks_down_on_error(proxy: Proxy) -> bool:
+    """Return whether failed requests mark a server DOWN. Unlike `Tuning`, this covers an operator's lines."""
+    return "mark-down" in proxy.default_options
+
+
+def is_managed(backend: Section) -> bool:
+    """Return whether gossip-lb's lines in `backend` do more than exempt it from `wait_for_server`."""
+    return any(line.directive not in NO_WAIT_LINES for line in backend.lines)
 
 
 def _may_select_primary(proxy: Proxy) -> bool:

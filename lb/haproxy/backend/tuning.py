@@ -1,8 +1,8 @@
 """Decides the retries, check timing and keepalive that keep requests from failing when a server stops.
 
-The operator's value always wins, even if the default would lose fewer requests. Options that act together
-are added together or not at all, because one of them could change the meaning of the operator's:
-``fastinter 50ms`` turns ``inter 3s fall 3`` from 6 s of tolerance into 0.1 s.
+An option that the operator has set keeps its value, even if the default would lose fewer requests. Options
+that act together are added together or not at all, because one of them could change the meaning of the
+operator's: ``fastinter 50ms`` turns ``inter 3s fall 3`` from 6 s of tolerance into 0.1 s.
 
 The defaults are `RETRIES`, `Redispatch.EVERY_RETRY` and `FAST_CHECKS`, and in HTTP mode also `RETRY_ON` and
 `KEEPALIVE`. The built-in template has the same values as literals, which a generated backend inherits.
@@ -129,6 +129,7 @@ def _retries(choices: Choices, mode: Mode, outlasts_restart: bool) -> int | None
 
 
 def _redispatch(choices: Choices, settings: Settings, mode: Mode, marks_down: bool) -> Redispatch | None:
+    """Return the value to add. It causes no retry by itself, so it also suits an operator's ``retries 0``."""
     if choices.has_redispatch or (mode in modes.RESPECTS_PERSIST and choices.pins_requests):
         return None
     if choices.affinity is not Affinity.NONE:
@@ -172,7 +173,8 @@ def _tolerance(choices: Choices, settings: Settings, mode: Mode) -> dict[str, st
     options = {} if interval is None else {"downinter": interval}
     if not chosen.keys().isdisjoint(("inter", "fall", "rise")):
         inter = chosen.get("inter", interval or FAST_CHECKS["inter"])
-        options = {"fastinter": inter, "downinter": inter, "fall": "3", "observe": "none"}  # HAProxy's own
+        # These are HAProxy's defaults. The inherited ``rise 1`` stays (see `modes.COMPLETES_CHECK_OPTIONS`).
+        options = {"fastinter": inter, "downinter": inter, "fall": "3", "observe": "none"}
     if not OBSERVE_KEYWORDS.isdisjoint(chosen):  # the operator expects failed requests to mark a server DOWN
         options |= {"observe": "layer4", "error-limit": "3", "on-error": "mark-down"}
     return {key: value for key, value in options.items() if key not in chosen}

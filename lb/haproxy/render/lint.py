@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.traits import marks_down_on_error
 from lb.haproxy.config.managed_block import STATE_KEYWORDS
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import sections, unquoted
@@ -76,7 +77,7 @@ def waiting_notes(renderer: ConfigRenderer, plan: Plan) -> Iterator[str]:
     for name, waiting in renderer.waiting_in(plan).items():
         if waiting.limitation:
             yield f"wait_for_server in backend {name}: {waiting.limitation}"
-        elif waiting.uses_listener and "mark-down" not in proxies[name].default_options:
+        elif waiting.uses_listener and not marks_down_on_error(proxies[name]):
             limitation = "with your default-server options, requests fail until crashed servers are DOWN"
             yield f"wait_for_server in backend {name}: {limitation}"
 

@@ -7,10 +7,10 @@ never wrote to provides no servers.
 
 from msgspec import Struct
 
-from lb.haproxy.backend.waiting.plan import NO_WAIT_LINES
+from lb.haproxy.backend.traits import is_managed
 from lb.haproxy.config.managed_block import extract_managed_lines, has_managed_block
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
-from lb.haproxy.config.parser import WAIT_NAME, Section
+from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOrigin, read_from_disk
 from lb.policy.plan import PlanConfig, Registration, ServerKey
@@ -58,10 +58,6 @@ def listed_registrations(content: bytes, config: PlanConfig) -> tuple[Registrati
     return tuple(registrations.values())
 
 
-def _is_managed(backend: Section) -> bool:
-    return any(" ".join(line.words) not in NO_WAIT_LINES for line in backend.lines)
-
-
 def _former_name(managed: ParsedConfig, config: PlanConfig) -> str | None:
     """Return the name that the only backend had in `managed`, or None if a rename is not certain.
 
@@ -69,6 +65,6 @@ def _former_name(managed: ParsedConfig, config: PlanConfig) -> str | None:
     another application, and must not get the requests of the remaining backend.
     """
     backends = (each for each in managed.sections if each.keyword == "backend" and each.name != WAIT_NAME)
-    names = [each.name for each in backends if _is_managed(each)]
+    names = [each.name for each in backends if is_managed(each)]
     is_only_backend = len(names) == len(config.backends) == 1 and config.backend_tag is None
     return (names[0] or None) if is_only_backend else None

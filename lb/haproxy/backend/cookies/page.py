@@ -19,7 +19,7 @@ COOKIE_SECONDS = 30
 LOADING_SECONDS = 2
 """Seconds after a balanced page in which further pages follow the cookie."""
 SERVER = "var(txn.lb_page_server)"
-HAS_NO_SERVER = "var(txn.lb_page_server,+) -m str +"
+FOLLOWS_NO_COOKIE = "var(txn.lb_page_server,+) -m str +"
 """An ACL cannot negate, so this test gives the unset variable a default that is not a server's name."""
 SERVER_RULE = f"use-server %[{SERVER}] if {{ {SERVER} -m found }}"
 REDISPATCH_COMMENT = (

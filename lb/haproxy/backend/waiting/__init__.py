@@ -24,6 +24,6 @@ After a reload, the old worker gets no more servers. So it ends each wait at onc
 the request to the new worker's listener, for a further pass. The socket is abstract, because a chroot would
 hide a file.
 
-Start at `plan`. `passes` has the backend's lines, `listener` the listener's, and `cookie` those of both that
-concern a sticky cookie. The ``lua.`` actions are in script.lua.
+Start at `plan`. `passes` has the backend's lines, and `listener` the listener's. `cookie` and `retries` each
+have lines of both. The ``lua.`` actions are in script.lua: read `script` first, which explains that file.
 """

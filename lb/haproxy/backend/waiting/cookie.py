@@ -22,7 +22,7 @@ import re
 from collections.abc import Iterator
 
 from lb.haproxy.backend.cookies.sticky import cookie_name, has_keyword
-from lb.haproxy.backend.waiting.script import HAS_NO_SERVER, HAS_WAITED, NO_SERVER_DRAINS
+from lb.haproxy.backend.waiting.script import HAS_WAITED, NO_SERVER_DRAINS, NO_USABLE_SERVER
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.config.proxy import Proxy
 
@@ -71,7 +71,7 @@ def keep_in_response(proxy: Proxy) -> Iterator[str]:
     name = cookie_name(proxy)
     if not proxy.pins_requests:
         # Ignore the cookie so that HAProxy does not expire it, unless a draining server still needs it.
-        yield f"ignore-persist if {HAS_NO_SERVER} {NO_SERVER_DRAINS}"
+        yield f"ignore-persist if {NO_USABLE_SERVER} {{ {NO_SERVER_DRAINS} }}"
     is_sticky_cookie = f"{{ {_LAST_COOKIE} -m beg -- '{name}=' }}"  # after --, a name may start with a dash
     yield f"http-response set-var(txn.lb_cookie) {_LAST_COOKIE} if {HAS_WAITED} {is_sticky_cookie}"
     yield from _undo_expiry(name)

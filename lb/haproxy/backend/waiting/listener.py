@@ -4,8 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
-from lb.haproxy.backend.released_lines import IDEMPOTENT, RETRY_GUARD, RETRY_GUARD_LINES
-from lb.haproxy.backend.waiting import cookie
+from lb.haproxy.backend.waiting import cookie, retries
 from lb.haproxy.backend.waiting.script import LIMITS_ACTION
 from lb.haproxy.config.proxy import Proxy
 
@@ -30,7 +29,6 @@ SHARED_LINES = (
     f"http-after-response del-header {ERROR_HEADER} if {{ var(txn.lb_responded) -m found }} || "
     f"!{{ res.hdr({ERROR_HEADER}) {' '.join(ERRORS)} }}",
 )
-_WAS_RETRIED = "!{ var(txn.lb_untried) -m found }"
 
 
 class Listener(Struct, frozen=True):
@@ -54,7 +52,11 @@ def listener_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield f"bind {listener.socket} name {name} accept-proxy backlog {listener.backlog}"
     yield f"{limits_rule(listener.frontends)} if {is_backend}"
     yield f"http-request lua.gossip_wait_in_listener {listener.milliseconds} if {is_backend}"
-    yield from _retry_rules(proxy, listener, is_backend)
+    yield from retries.second_pass_rules(proxy, listener.frontends, is_backend)
+    retry_on = proxy.find("retry-on")
+    if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
+        # The first pass would retry a 503, and so wait again. It restores the status from the header.
+        yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({ERROR_HEADER}) 503 }}"
     yield from cookie.restore_in_request(proxy, is_backend)
 
 
@@ -63,28 +65,3 @@ def limits_rule(frontends: Iterable[Proxy]) -> str:
     limits = ((each.section.name, line.words[-1]) for each in frontends if (line := each.find("maxconn")))
     pairs = "/".join(f"{name}={limit}" for name, limit in limits if limit.isdecimal())
     return f"http-request {LIMITS_ACTION} str(/{pairs})"
-
-
-def _retry_rules(proxy: Proxy, listener: Listener, is_backend: str) -> Iterator[str]:
-    """Yield the listener's rules that let only one pass retry: the second if it can, or else the first."""
-    if can_second_pass_retry(proxy, listener):
-        yield "# Only one pass may resend a request. The script sets lb_untried if the first pass has tried"
-        yield "# no real server, and then the second pass may. Otherwise, the first pass is already retrying."
-        yield f"http-request disable-l7-retry if {is_backend} {_WAS_RETRIED}"
-    else:
-        yield "# Only the first pass retries, because the second pass would skip your own rules."
-        yield f"http-request disable-l7-retry if {is_backend}"
-    if proxy.find(*RETRY_GUARD.split()):  # the second pass skips this rule, so repeat it here
-        yield "# A request such as a POST must not run twice."
-        yield f"http-request disable-l7-retry if {is_backend} !{{ {IDEMPOTENT} }}"
-    retry_on = proxy.find("retry-on")
-    if retry_on and not {"503", "all-retryable-errors"}.isdisjoint(retry_on.words):
-        # The first pass would retry a 503, and so wait again. It restores the status from the header.
-        yield f"http-after-response set-status 599 if {is_backend} {{ res.hdr({ERROR_HEADER}) 503 }}"
-
-
-def can_second_pass_retry(proxy: Proxy, listener: Listener) -> bool:
-    """Return whether no rule of the operator restricts retries. The second pass would skip such a rule."""
-    lines = (line.directive for each in (proxy, *listener.frontends) for line in each.effective_lines)
-    rules = {line for line in lines if "disable-l7-retry" in line or line.startswith("acl idempotent ")}
-    return rules <= RETRY_GUARD_LINES and not proxy.find("use_backend")

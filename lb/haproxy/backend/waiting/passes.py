@@ -3,20 +3,21 @@
 The lines make the two passes act like one, so that each of the operator's rules runs once. Both passes share
 one section, so conditions select the pass. HAProxy runs the rules in this order:
 
-    rule                                   pass     condition
-    set lb_will_wait                       first    HAS_NO_SERVER
-    503 without the script                 first    _WILL_WAIT, and the script has just rejected a request
-    set lb_no_server if HAProxy is full    first    _WILL_WAIT
-    add the wait to timeout server         first    _WILL_WAIT
-    503                                    either   lb_no_server
-    track an ID, and leave retries off     first    _WILL_WAIT
-    remove a repeated X-Forwarded-For      second   _SECOND_PASS
-    skip the operator's request rules      second   _SECOND_PASS
+    rule                                pass    position
+    1. set lb_will_wait                 first   before 2 to 7, which test that variable
+    2. 503 while too many wait          first   before 3, whose Lua call it saves
+    3. set lb_no_server if full         first   before 5, which tests that variable
+    4. add the wait to timeout server   first
+    5. 503 if lb_no_server              either  before 9, because the listener sets it for the second pass
+    6. guard the cookie, track an ID    first   in this order, because the ID's header copies the cookie
+    7. turn off retries                 first
+    8. remove a repeated header         second
+    9. skip the operator's rules        second  last, because ``allow`` ends the evaluation
     -- response --
-    repeat HAProxy's own error             first    HAS_WAITED
-    set lb_responded                       second   lb_wait
-    keep the sticky cookie                 first    HAS_WAITED
-    skip the operator's response rules     one      see `_skip_response_rules_in_one_pass`
+    10. repeat HAProxy's own error      first   before 11, so that the error is not taken for a server's
+    11. set lb_responded                second
+    12. keep the sticky cookie          first
+    13. skip the operator's rules       one     last, because ``allow`` ends the evaluation
 
 A second pass that again finds no server also acts as a first pass. Each "#" line is printed in haproxy.cfg.
 """
@@ -28,10 +29,10 @@ from itertools import chain, pairwise
 from lb.haproxy.backend.choices import affinity_of
 from lb.haproxy.backend.cookies import page
 from lb.haproxy.backend.released_lines import is_password_rule
-from lb.haproxy.backend.waiting import cookie, script
+from lb.haproxy.backend.waiting import cookie, retries, script
 from lb.haproxy.backend.waiting.blockers import rule_that_reads_server
-from lb.haproxy.backend.waiting.listener import ERROR_HEADER, ERRORS, Listener, can_second_pass_retry
-from lb.haproxy.backend.waiting.script import HAS_NO_SERVER, HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE
+from lb.haproxy.backend.waiting.listener import ERROR_HEADER, ERRORS, Listener
+from lb.haproxy.backend.waiting.script import HAS_WAITED, LISTENER_SLOTS, NO_SERVER_RULE, WILL_WAIT
 from lb.haproxy.config.parser import WAIT_NAME, unquoted
 from lb.haproxy.config.proxy import Proxy, seconds_of
 from lb.haproxy.config.user_config import RESPONSE_RULES
@@ -40,7 +41,6 @@ from lb.policy.traffic.inputs import Affinity
 SERVER_ID = 2**31 - 1
 """Without an ID of its own, the backup server would renumber the operator's servers, and change hashes."""
 _ID_HEADER = "X-Gossip-Wait"  # gives the listener a request's ID, and the server that its cookie names
-_WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"
 _SECOND_PASS = f"{{ fe_name -m str {WAIT_NAME} }}"
 _NEEDS_NO_SERVER = re.compile(
     r"http-request (return|redirect|cache-use|use-service|lua\.)|stats |option persist|force-persist"
@@ -53,34 +53,26 @@ def backend_lines(proxy: Proxy, listener: Listener) -> Iterator[str]:
     """Yield the backup server of `proxy`, and the rules for both passes."""
     yield "# wait_for_server: a request waits for a server, but only while its client is connected."
     yield from abort_option(proxy)
-    yield f"# While no server is UP, this backup server takes requests to {WAIT_NAME}."
-    yield "# The PROXY protocol carries the client's address. A fixed ID renumbers no server of yours."
-    yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
-    yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
-    yield "# Without a maxqueue, connslots would report no number. non-stick keeps it out of stick tables."
-    yield _backup_server(proxy, listener.socket)
-    yield "# A request will wait if only the backup server is usable. nbsrv is the cheaper test."
+    yield from _backup_server(proxy, listener.socket)
     yield from _request_rules(proxy, listener)
-    yield "# If HAProxy itself has failed the second pass, send this frontend's error page instead."
     yield from _response_rules(proxy)
 
 
 def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
-    yield f"http-request {script.WILL_WAIT_ACTION} int(1) if {HAS_NO_SERVER}"
+    yield "# A request will wait if only the backup server is usable. nbsrv is the cheaper test."
+    yield f"http-request {script.WILL_WAIT_ACTION} int(1) if {script.NO_USABLE_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
         yield "# At the global maxconn, lb:wait accepts no connection, so it could not even reject a request."
         yield "# This action then sets lb_no_server, without checking where a cookie would lead."
-        yield f"http-request lua.gossip_reject_if_full if {_WILL_WAIT}"
+        yield f"http-request lua.gossip_reject_if_full if {WILL_WAIT}"
         yield from _extend_server_timeout(proxy, listener)
     yield "# lb:wait sets lb_no_server for a second pass at a timeout, 1,000 requests or half a maxconn."
     yield NO_SERVER_RULE
     yield from cookie.guard_backup_server(proxy)
     yield from _identify_request(proxy, listener)
-    if can_second_pass_retry(proxy, listener):
-        yield "# If a request waits at once, only its second pass resends it, so attempts do not multiply."
-        yield f"http-request disable-l7-retry if {_WILL_WAIT}"
+    yield from retries.first_pass_rules(proxy, listener.frontends)
     yield from _remove_first_forwardfor(proxy)
     yield "# A second pass needs the rules above to wait again. Later http-request rules run only once."
     yield f"http-request allow if {_SECOND_PASS}"
@@ -88,6 +80,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
 
 def _response_rules(proxy: Proxy) -> Iterator[str]:
     # The listener lacks the frontend's error pages, so the first pass repeats the second pass's errors.
+    yield "# If HAProxy itself has failed the second pass, send this frontend's error page instead."
     yield f"http-response set-var(txn.lb_error) res.hdr({ERROR_HEADER}) if {HAS_WAITED}"
     for status in ERRORS:
         yield f"http-response deny deny_status {status} if {{ var(txn.lb_error) -m str {status} }}"
@@ -103,14 +96,18 @@ def abort_option(proxy: Proxy) -> Iterator[str]:
         yield "option abortonclose"
 
 
-def _backup_server(proxy: Proxy, socket: str) -> str:
-    """Return the server that leads to the listener. It cancels the default options that suit real servers."""
+def _backup_server(proxy: Proxy, socket: str) -> Iterator[str]:
+    """Yield the server that leads to the listener. It cancels the default options that suit real servers."""
+    yield f"# While no server is UP, this backup server takes requests to {WAIT_NAME}."
+    yield "# The PROXY protocol carries the client's address. A fixed ID renumbers no server of yours."
+    yield "# Its huge maxconn is a marker: be_conn_free includes it only while no other server is usable."
+    yield "# The weight and minconn override any defaults. Without a pool, requests reach the newest worker."
+    yield "# Without a maxqueue, connslots would report no number. non-stick keeps it out of stick tables."
     words = [f"server {WAIT_NAME} {socket} id {SERVER_ID} backup weight 1 non-stick"]
     words += (f"no-{name}" for name in ("agent-check", "check", "ssl") if name in proxy.server_keywords())
-    # `HAS_NO_SERVER` and `NO_SERVER_DRAINS` recognize the backup server by this maxconn and maxqueue.
     words.append(f"minconn {LISTENER_SLOTS} maxconn {LISTENER_SLOTS} maxqueue 1 pool-max-conn 0")
     words.append("send-proxy-v2 proxy-v2-options unique-id")  # carries ``lb_wait`` through a reload
-    return " ".join((*words, *_protocol_options(proxy)))
+    yield " ".join((*words, *_protocol_options(proxy)))
 
 
 def _protocol_options(proxy: Proxy) -> list[str]:
@@ -138,13 +135,13 @@ def _reject_without_script(proxy: Proxy) -> Iterator[str]:
     yield "# only free slots are the backup server's maxconn plus maxqueue, so nothing drains, or the"
     yield "# request has no page cookie (+ stands for none). A draining server without a maxconn gives -1."
     acl = script.NOT_STICKY_ACL  # an ACL matches if any of its lines does
-    yield f"acl {acl} {script.NO_SERVER_DRAINS.strip('{ }')}"
+    yield f"acl {acl} {script.NO_SERVER_DRAINS}"  # see the table of `LISTENER_SLOTS`
     if affinity_of(proxy) is Affinity.NONE:  # then only `page_cookie` can make a client sticky
-        yield f"acl {acl} {page.HAS_NO_SERVER}"
+        yield f"acl {acl} {page.FOLLOWS_NO_COOKIE}"
     yield "# For 100 ms after the script has found too many waiting requests, reject without running Lua."
     yield "# A stopping worker passes its requests on to the new worker instead."
     is_at_limit = f"{script.has_just_rejected(proxy.section.name)} !{{ stopping }}"
-    yield f"http-request return status 503 default-errorfiles if {_WILL_WAIT} {is_at_limit} {acl}"
+    yield f"http-request return status 503 default-errorfiles if {WILL_WAIT} {is_at_limit} {acl}"
 
 
 def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -153,7 +150,7 @@ def _extend_server_timeout(proxy: Proxy, listener: Listener) -> Iterator[str]:
     if timeout is not None and seconds_of(timeout.words[-1]) != 0:  # 0 means no timeout
         yield "# The wait must not count towards the server timeout."
         with_wait = f"be_server_timeout,add({listener.milliseconds})"
-        yield f"http-request set-timeout server {with_wait} if {_WILL_WAIT}"
+        yield f"http-request set-timeout server {with_wait} if {WILL_WAIT}"
 
 
 def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
@@ -165,9 +162,9 @@ def _identify_request(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# Track an ID while the client is connected, so that the script notices when the client leaves."
     yield "# The script removes this header, ID,SERVER. SERVER carries the cookie of a `cookie` line, if any,"
     yield "# to the second pass."
-    yield f"http-request set-header {_ID_HEADER} %[uuid],{cookie.named_server(proxy)} if {_WILL_WAIT}"
+    yield f"http-request set-header {_ID_HEADER} %[uuid],{cookie.named_server(proxy)} if {WILL_WAIT}"
     yield "# gossip-lb has chosen a stick counter that your own lines do not use."
-    yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {_WILL_WAIT}"
+    yield f"http-request track-sc{listener.counter} req.hdr({_ID_HEADER},1) table {WAIT_NAME} if {WILL_WAIT}"
 
 
 def _remove_first_forwardfor(proxy: Proxy) -> Iterator[str]:

@@ -2,6 +2,35 @@
 
 HAProxy has no rule that waits for a server, so it loads a copy of the script from the directory of
 haproxy.cfg. That copy works without gossip-lb, and in a container that shares only this directory.
+
+The script's action `wait_in_listener` reads two values from a request:
+
+    ID,SERVER                    The header X-Gossip-Wait, from a pass that found no server. That pass tracks
+                                 ID in a stick table until its client leaves. SERVER is from a sticky cookie.
+    lb:wait:DEADLINE:PASSES[!]   The PROXY header's ID, if the request returns to the listener. The script has
+                                 stored it in ``lb_wait``. DEADLINE is the wall clock in ms, which workers
+                                 share. PASSES counts the arrivals. With "!", no later pass may retry.
+
+It then tests `is_tracked` before and after the wait. The request gets a 503 unless ``lb_no_server`` is unset:
+
+    request                          before      after       result
+    has found no server              tracked     tracked     a second pass, if `wait` returns true
+    the same, but its client leaves  tracked     untracked   503
+    has tried a server               no ID       -           a second pass at once, which adds an ID
+    comes from an old worker         unknown ID  -           a second pass at once, which adds a new ID
+
+`wait` returns true if a server is usable. It also returns true if `is_over` does: this worker has become old,
+or the client has left. Only the second test of `is_tracked` tells that last case from the others.
+
+Other details of the script:
+
+- `sleep` yields twice. ``coroutine.yield`` sleeps, so no line may come between it and the two calls above it,
+  which set and protect the wake time. HAProxy also wakes a request that it is aborting. So after an early
+  wake, ``core.yield`` tests for that case: ``cpu_calls`` then stays the same. `POLL_MS` may change, but not
+  to 0. Test any other change with each supported version of HAProxy.
+- `is_old_worker` converts a boolean to text, because Lua gets either 1 or true (see `_CONVERSION`).
+- The last argument of `may_wait` and `is_below_limits` is the number of connections per waiting request: 2
+  with the listener, and otherwise 1. The last argument of ``register_action`` counts the action's arguments.
 """
 
 import re
@@ -16,12 +45,18 @@ BACKEND_ACTION = "lua.gossip_wait_for_server"
 LIMITS_ACTION = "set-var(txn.lb_frontends)"
 WILL_WAIT_ACTION = "set-var(txn.lb_will_wait)"
 LISTENER_SLOTS = 1_000_000_000
-"""The backup server's ``maxconn``. It shows in ``be_conn_free`` exactly if the backend has no other server.
+"""The backup server's ``maxconn``. No fetch says that a backup server is in use, but this number shows it:
 
-HAProxy has no fetch that tells a backup server in use from an active server.
+    real servers     nbsrv       be_conn_free             connslots
+    some are UP      1 or more   their free connections   (not tested)
+    only draining    1           about LISTENER_SLOTS     theirs plus the backup server's
+    none             1           about LISTENER_SLOTS     the backup server's: at most its maxconn + maxqueue
+
+A fetch gives -1 if it counts a server without a limit.
 """
-HAS_NO_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"
-NO_SERVER_DRAINS = f"{{ connslots 0:{LISTENER_SLOTS + 1} }}"  # the backup server's maxconn plus its maxqueue
+NO_USABLE_SERVER = f"{{ nbsrv le 1 }} {{ be_conn_free gt {LISTENER_SLOTS // 2} }}"  # the last two rows
+NO_SERVER_DRAINS = f"connslots 0:{LISTENER_SLOTS + 1}"  # the last row; without braces, to fit an ``acl`` line
+WILL_WAIT = "{ var(txn.lb_will_wait) -m found }"  # a first pass that has found no usable server
 HAS_WAITED = f"{{ srv_name -m str {WAIT_NAME} }}"  # a first pass, with the response from the listener
 NO_SERVER_RULE = "http-request return status 503 default-errorfiles if { var(txn.lb_no_server) -m found }"
 """Ends a request that has waited in the listener in vain."""
