@@ -59,6 +59,8 @@ class Proxy(Struct, frozen=True):
     def find(self, *words: str) -> Line | None:
         """Return the last effective line that starts with `words`, or with ``no`` followed by `words`."""
         for line in reversed(self.effective_lines):
+            if words[0] not in line.words:  # true for most lines, and faster than the test below
+                continue
             start = 1 if line.words[0] == "no" else 0
             if line.words[start : start + len(words)] == words:
                 return line

@@ -156,27 +156,34 @@ class RenderConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         own = self.backend.get(backend, _EMPTY_TABLE)
         general = DEFAULTS if own.is_tcp else self  # the general health check and cookie need HTTP
         health_check = general.health_check if own.health_check is None else own.health_check
-        # A backend's own cookie replaces a general cookie of either kind.
-        cookies = DEFAULTS if own.sticky_cookie or own.page_cookie else general
+        sticky_cookie, page_cookie = self._cookies_of(own)
         return replace(
             own,
             health_check=values.with_method(health_check),
             balance=own.balance or self.balance,
-            sticky_cookie=cookies.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie,
-            page_cookie=cookies.page_cookie if own.page_cookie is None else own.page_cookie,
+            sticky_cookie=sticky_cookie,
+            page_cookie=page_cookie,
         )
+
+    def _cookies_of(self, own: BackendSettings) -> tuple[str, str]:
+        """Return the names of a backend's sticky cookie and page cookie. Each may be ""."""
+        # A backend's own cookie replaces a general cookie of either kind.
+        general = DEFAULTS if own.is_tcp or own.sticky_cookie or own.page_cookie else self
+        sticky_cookie = general.sticky_cookie if own.sticky_cookie is None else own.sticky_cookie
+        return sticky_cookie, general.page_cookie if own.page_cookie is None else own.page_cookie
 
     def tuning_settings(self, backend: str, *, uses_listener: bool) -> Settings:
         """Return the settings that affect the retries and health checks of `backend`."""
-        own = self.settings_of(backend)
+        own = self.backend.get(backend, _EMPTY_TABLE)
+        sticky_cookie, page_cookie = self._cookies_of(own)
         general_interval = self.health_check_interval if self.is_set("health_check_interval") else None
         has_connect_timeout = own.timeout_connect or self.is_set("timeout_connect")
         return Settings(
             retry_non_idempotent=self.retry_non_idempotent,
             waits=self.wait_of(backend) > 0,
             uses_listener=uses_listener,
-            has_sticky_cookie=bool(own.sticky_cookie),
-            has_page_cookie=bool(own.page_cookie),
+            has_sticky_cookie=bool(sticky_cookie),
+            has_page_cookie=bool(page_cookie),
             check_interval=own.health_check_interval or general_interval,
             default_connect_timeout=None if has_connect_timeout else self.timeout_connect,
         )
