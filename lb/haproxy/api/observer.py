@@ -216,9 +216,8 @@ class WorkerObserver:
         info, table = await self._ask_for_activity(show_stat.COMMAND)
         self._all_polled_at = self._servers_polled_at = start
         if unless_quiet and self._is_quiet():
-            if (
-                self.last_reading.servers is self.latest.servers
-            ):  # a new object says that the servers were read
+            # A new object says that the servers were read.
+            if self.last_reading.servers is self.latest.servers:
                 self.last_reading = replace(self.last_reading, servers=dict(self.last_reading.servers))
             return
         servers, backends = await show_stat.parse(table, self.last_reading.servers)

@@ -79,17 +79,13 @@ def commands(change: ServerChange, serving: Container[str]) -> Iterator[str]:
                 f"options of server {name} are not safe to use in a command: {new.options}"
             )
         options = " ".join((*_POOL_DEFAULTS, *new.options))
-        line = f"add server {name} {_format_address(new.address)} {options}"
+        line = f"add server {name} {host_port(str(new.address.host), new.address.port)} {options}"
         # HAProxy 2.6 generates a cookie for a new server only when dynamic cookies are enabled again.
-        line += (
-            f";enable dynamic-cookie backend {name.backend}"
-            if name.backend in change.dynamic_cookie_backends
-            else ""
-        )
+        if name.backend in change.dynamic_cookie_backends:
+            line += f";enable dynamic-cookie backend {name.backend}"
         yield f"{line};{start_command(new, change, serving)}"
-    for backend in sorted(
-        change.dynamic_cookie_backends - {new.address.name.backend for new in change.added}
-    ):
+    with_new_servers = {new.address.name.backend for new in change.added}
+    for backend in sorted(change.dynamic_cookie_backends - with_new_servers):
         yield f"enable dynamic-cookie backend {backend}"  # an interrupted line may have omitted it
     for moved in change.moved:
         yield f"set server {require_safe_name(moved.name)} addr {moved.host} port {moved.port}"
@@ -154,7 +150,3 @@ def require_safe_name(name: ServerName) -> ServerName:
     if not (is_safe_name(name.backend) and is_server_name(name.server)):
         raise LocalProtocolError(f"server name {str(name)!r} is not safe to use in a command")
     return name
-
-
-def _format_address(server: ServerAddress) -> str:
-    return host_port(str(server.host), server.port)

@@ -138,11 +138,8 @@ async def start(command: Sequence[str]) -> Process:
     try:
         return await trio.to_thread.run_sync(_spawn, list(command), limiter=_spawn_limiter)
     except OSError as error:
-        raise HAProxyError(
-            f"cannot start {command[0]}: {error.strerror} (see --haproxy-binary)"
-            if isinstance(error, FileNotFoundError | PermissionError)
-            else f"cannot start {command[0]}: {error.strerror}"
-        ) from error
+        hint = " (see --haproxy-binary)" if isinstance(error, FileNotFoundError | PermissionError) else ""
+        raise HAProxyError(f"cannot start {command[0]}: {error.strerror}{hint}") from error
 
 
 def attach(master: RunningMaster, *, is_ours: bool) -> Process | None:

@@ -164,10 +164,8 @@ class Https(Struct, frozen=True):
             yield from self._redirect_rules()
 
     def _challenge_rules(self) -> Iterator[str]:
-        respond, is_challenge = (
-            "http-request return status 200 content-type text/plain",
-            f"path_beg {CHALLENGES}",
-        )
+        respond = "http-request return status 200 content-type text/plain"
+        is_challenge = f"path_beg {CHALLENGES}"
         if self.challenge_map:
             response = f"path,field(-1,/),map({self.challenge_map})"
             yield f'{respond} lf-string "%[{response}]" if {{ {is_challenge} }} {{ {response} -m found }}'

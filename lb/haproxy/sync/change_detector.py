@@ -177,11 +177,9 @@ def has_same_user_lines(first: bytes | None, second: bytes | None) -> bool:
 
     A damaged block counts as a difference.
     """
+    if first is None or second is None:
+        return False
     try:
-        return (
-            first is not None
-            and second is not None
-            and remove_managed_blocks(first) == remove_managed_blocks(second)
-        )
+        return remove_managed_blocks(first) == remove_managed_blocks(second)
     except ConfigError:
         return False

@@ -201,9 +201,8 @@ def _reload_delay(observed: Observation, state: ApplierState, settings: ApplierS
     remaining = state.reloaded_at + settings.min_reload_interval - observed.now
     if observed.old_workers >= settings.max_old_workers:
         waited = 0.0 if state.crowded_since is None else observed.now - state.crowded_since
-        is_urgent = (
-            observed.lacks_servers or observed.new_certificates is not None
-        )  # a WebSocket can last hours
+        # A WebSocket can keep an old worker for hours.
+        is_urgent = observed.lacks_servers or observed.new_certificates is not None
         timeout = NEW_SERVERS_TIMEOUT if is_urgent else math.inf
         if waited < min(timeout, settings.max_old_workers_wait):
             return Wait(Blocker.OLD_WORKERS, max(remaining, OLD_WORKERS_POLL_INTERVAL))
