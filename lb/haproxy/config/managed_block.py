@@ -153,12 +153,13 @@ def _classify_lines(content: bytes) -> Iterator[tuple[bytes, bool]]:
     """Yield each line together with whether it belongs to a managed block."""
     begin_line = 0
     for number, text in enumerate(BytesIO(content), 1):
-        if _is_marker(BEGIN, text):
+        is_comment = text.lstrip().startswith(b"#")  # saves two slower tests for most lines
+        if is_comment and _is_marker(BEGIN, text):
             if begin_line:
                 break
             begin_line = number
         yield text, bool(begin_line)
-        if _is_marker(END, text):
+        if is_comment and _is_marker(END, text):
             if not begin_line:
                 raise ConfigError(f"line {number}: '{END}' has no beginning: remove it")
             begin_line = 0
