@@ -13,7 +13,7 @@ from tests.support.real_haproxy import HAProxySite, web_servers
 from tests.support.waiting import TIMEOUT, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
-POLL = "show info;show stat -1 6 -1"
+POLL = "show info;show stat -1 7 -1"
 
 
 class Sent(NamedTuple):

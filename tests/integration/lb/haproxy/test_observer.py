@@ -25,7 +25,7 @@ HEADER = (
     "# pxname,svname,qcur,qmax,scur,smax,slim,stot,bin,bout,dreq,dresp,ereq,econ,eresp,wretr,wredis,status,"
     "weight,act,bck,chkfail,chkdown,lastchg,downtime,qlimit,pid,iid,type,check_status,last_chk,\n"
 )
-ALL, BACKENDS = "show stat -1 6 -1", "show stat -1 2 -1"
+ALL, BACKENDS = "show stat -1 7 -1", "show stat -1 2 -1"
 SETTLED = 2 * QUIET_TIME + IDLE_INTERVAL / 2
 
 
@@ -70,7 +70,7 @@ class Worker:
         wanted, types, _ = map(int, command.removeprefix("show stat ").removeprefix("#").split())
         rows = [HEADER]
         for backend in (1, 2) if wanted == -1 else (wanted,):
-            if types == 6:
+            if types in (6, 7):
                 rows += (self._row(backend, f"s{n}", self.status, 2) for n in range(self._servers // 2))
             rows.append(self._row(backend, "BACKEND", "UP", 1))
         return "".join(rows) + "\n"
