@@ -1,4 +1,5 @@
 -- Written by gossip-lb for the setting wait_for_server. Holds requests while their backend has no server.
+-- In gossip-lb's source, script.py explains the values that this script reads and sets.
 
 local POLL_MS = 100
 local MAX_PER_BACKEND = 1000
@@ -15,7 +16,9 @@ local ALL = "*" -- counts the requests of all backends
 local second, counts, previous_counts = 0, {}, {}
 local maxconn
 local next_release = {} -- by backend
-local frontend_limits = {} -- by backend, as "/name=maxconn/name=maxconn"
+-- By backend, as "/name=maxconn/name=maxconn". may_wait stores them, because reject_if_full runs before the
+-- rule that names them. While a backend has no entry, no request has waited, so no limit can be reached.
+local frontend_limits = {}
 
 local function now_ms()
     local now = core.now()
@@ -73,6 +76,7 @@ end
 -- Sleep for up to POLL_MS. Return false if the client has gone. core.msleep would then log an error.
 local function sleep(txn)
     local due = now_ms() + POLL_MS
+    -- Keep the next three lines adjacent.
     debug.sethook() -- until the next yield; HAProxy's forced yield would cancel the wake time
     act.wake_time(POLL_MS) -- never 0, which crashes HAProxy 3.0
     coroutine.yield()
@@ -92,18 +96,24 @@ local function release_time(backend)
     return math.min(at, now_ms() + MAX_RELEASE_MS)
 end
 
+-- Count a waiting request once in each second. Return the second in which it has been counted.
+local function recount(backend, counted_in)
+    if counted_in ~= current_second() then
+        if not counted_in then -- this second's count may still lack the older requests
+            count_request(previous_counts, backend)
+        end
+        count_request(counts, backend)
+    end
+    return second
+end
+
 -- Return true once is_over does, or once has_server has for delay_ms and it is this request's turn.
 -- Servers that keep up need no turns. requests_at_servers shows that. At the deadline, any server will do.
+-- Return false if there is no server at the deadline, or if HAProxy is aborting the request.
 local function wait(txn, backend, deadline, delay_ms, is_over, has_server, requests_at_servers)
     local counted_in, release_at, earliest = nil, nil, 0
     while now_ms() < deadline do
-        if counted_in ~= current_second() then
-            if not counted_in then -- this second's count may still lack the older requests
-                count_request(previous_counts, backend)
-            end
-            counted_in = second
-            count_request(counts, backend)
-        end
+        counted_in = recount(backend, counted_in)
         if is_over() then
             return true
         elseif not has_server() then
@@ -141,17 +151,34 @@ local function reject_if_full(txn)
     end
 end
 
+-- A request that has passed the listener before brings its state in the PROXY header.
+-- Its deadline is in wall-clock time: up to HAProxy 3.0, each stall puts a worker's own clock behind.
+local function read_wait_state(txn, timeout_ms)
+    local wall_deadline, passes, retry_mark = (txn.f:fc_pp_unique_id() or ""):match("^lb:wait:(%d+):(%d+)(!?)$")
+    local wall_now = txn.f:date(0, "ms")
+    wall_deadline = math.min(tonumber(wall_deadline) or math.maxinteger, wall_now + tonumber(timeout_ms))
+    return {
+        wall_deadline = wall_deadline,
+        deadline = now_ms() + (wall_deadline - wall_now),
+        passes = (tonumber(passes) or 0) + 1,
+        has_retrying_pass = retry_mark == "!",
+    }
+end
+
+-- Pass the state on, and say whether the next pass is the one that may retry.
+local function write_wait_state(txn, state, may_retry)
+    if may_retry then
+        txn:set_var("txn.lb_untried", 1)
+    end
+    local retry_mark = may_retry and "" or "!"
+    txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d%s", state.wall_deadline, state.passes, retry_mark))
+end
+
 -- The rule of the listener. Its socket has the name of the backend.
 local function wait_in_listener(txn, timeout_ms)
     local backend = txn.f:so_name()
     txn:set_var("txn.lb_no_server", 1) -- stays set if HAProxy aborts this action
-    -- A request that has passed the listener before brings its deadline in the PROXY header.
-    -- That deadline is in wall-clock time: up to HAProxy 3.0, each stall puts a worker's own clock behind.
-    local wall_deadline, passes, tried = (txn.f:fc_pp_unique_id() or ""):match("^lb:wait:(%d+):(%d+)(!?)$")
-    local wall_now = txn.f:date(0, "ms")
-    wall_deadline = math.min(tonumber(wall_deadline) or math.maxinteger, wall_now + tonumber(timeout_ms))
-    local deadline = now_ms() + (wall_deadline - wall_now)
-    passes = (tonumber(passes) or 0) + 1
+    local state = read_wait_state(txn, timeout_ms)
 
     -- A client can forge this header, but cannot guess a key, and could as well send the cookie itself.
     local id, sticky = txn.sf:req_fhdr(ID_HEADER):match("^([^,]*),?([^%s,;~]*)")
@@ -165,13 +192,11 @@ local function wait_in_listener(txn, timeout_ms)
         return (txn.c:table_conn_cur(id, "lb:wait") or 0) > 0
     end
 
+    -- An ID says that the previous pass has tried no server, unless a client has forged it. It is genuine if it
+    -- is tracked, or if the request has been here before: this action has then deleted the client's header.
+    local has_genuine_id = is_tracked() or (state.passes > 1 and id ~= "")
     -- Only one pass may retry, or a request that crashes its server would do so after each restart.
-    local has_own_header = is_tracked() or (passes > 1 and id ~= "")
-    local is_untried = has_own_header and tried ~= "!"
-    if is_untried then
-        txn:set_var("txn.lb_untried", 1)
-    end
-    txn:set_var("txn.lb_wait", string.format("lb:wait:%d:%d%s", wall_deadline, passes, is_untried and "" or "!"))
+    write_wait_state(txn, state, has_genuine_id and not state.has_retrying_pass)
 
     -- An old worker gets no more servers. Its backup server leads to the listener of the new worker.
     local function is_over()
@@ -186,13 +211,17 @@ local function wait_in_listener(txn, timeout_ms)
         return txn.f:be_conn(backend) - txn.f:srv_conn(backend .. "/lb:wait")
     end
 
-    if passes > MAX_PASSES or not may_wait(txn, backend, 2) then
+    if state.passes > MAX_PASSES or not may_wait(txn, backend, 2) then
         return
     end
     local delay_ms = sticky == "" and 0 or STICKY_DELAY_MS
     -- A previous pass that has tried a server, or is in an old worker, has no entry. The next pass adds one.
-    if not is_tracked()
-        or (wait(txn, backend, deadline, delay_ms, is_over, has_server, requests_at_servers) and is_tracked()) then
+    local may_pass = true
+    if is_tracked() then
+        local is_released = wait(txn, backend, state.deadline, delay_ms, is_over, has_server, requests_at_servers)
+        may_pass = is_released and is_tracked() -- if the entry has gone meanwhile, the client has left
+    end
+    if may_pass then
         txn:unset_var("txn.lb_no_server")
     end
 end
@@ -218,7 +247,7 @@ local function remove_last_header(txn, name, side)
     side = side or "req"
     local values = txn.http[side .. "_get_headers"](txn.http)[name:lower()] or {} -- numbered from 0
     txn.http[side .. "_del_header"](txn.http, name)
-    for index = 0, #values - 1 do
+    for index = 0, #values - 1 do -- `#` ignores index 0, so this omits the last value
         txn.http[side .. "_add_header"](txn.http, name, values[index])
     end
 end

@@ -22,7 +22,7 @@ from lb.haproxy.backend.waiting.script import COPY_NAME, SCRIPT, has_just_reject
 from lb.haproxy.config.parser import WAIT_NAME
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.renderer import Renderer
-from lb.policy.view import ServerName
+from lb.policy.view import NO_BACKEND, ServerName
 from tests.integration.lb.haproxy.waiting_site import CLIENT, KINDS, STORED, USER_CONFIG, WaitingSite
 from tests.support.certificates import issue
 from tests.support.real_haproxy import HOST
@@ -630,5 +630,6 @@ def test_view_omits_the_listener_and_counts_each_request_once(generated):
     eventually(lambda: generated.row("BACKEND")["scur"] == "0")
     view = trio.run(generated.files.haproxy.observer.view)
     assert list(view.servers) == [ServerName("web", "a")]
-    assert {name: (each.responses, each.errors) for name, each in view.backends.items()} == {"web": (2, 1)}
+    counts = {name: (each.responses, each.errors) for name, each in view.backends.items()}
+    assert counts == {"web": (2, 1), NO_BACKEND: (0, 0)}
     assert list(trio.run(generated.files.haproxy.runtime.table).addresses) == [ServerName("web", "a")]
