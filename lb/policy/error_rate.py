@@ -342,7 +342,13 @@ def _of_backend(increase: BackendView, servers: list[_Ends]) -> Responses:
         sent + closed,
         increase.errors + closed + truncated,
         abandoned=abandoned,
-        client_errors=max(0, increase.client_errors - unsent),
+        client_errors=min(_sent_4xx(increase, servers), max(0, sent - increase.errors - increase.redirects)),
         redirects=increase.redirects,
         denied=increase.denied,
     )
+
+
+def _sent_4xx(increase: BackendView, servers: list[_Ends]) -> int:
+    """Return the 4xx that a backend's clients have received. A client that gives up can count as a 400."""
+    known = increase.denied + sum(each.responses.client_errors for each in servers)
+    return max(min(known, increase.client_errors), increase.client_errors - increase.client_aborts)

@@ -276,6 +276,7 @@ class BackendView(Struct, frozen=True, gc=False):
     client_errors: int = 0  # the 4xx among `responses`
     redirects: int = 0  # the 3xx among `responses`
     denied: int = 0  # the requests that a rule has denied, with any status
+    client_aborts: int = 0  # each adds 1 or 2, and may count as a 4xx that was never sent
 
 
 Servers = Mapping[ServerName, ServerView]

@@ -222,8 +222,7 @@ class Outcomes:
         # A deploy marks its server down until it passes a new check.
         is_deploying = any(each.cause is Cause.DEPLOY for each in exclusions)
         if row.is_down and not is_deploying:
-            detail = failure_text(row) or "no check yet"
-            reasons.append(f"HAProxy reports it DOWN ({detail}); start or repair the application")
+            reasons.append(_why_down(row))
         return ALSO.join(reasons) if reasons else row.traffic
 
     def _exclusions(self, server: Server) -> list[Exclusion]:
@@ -233,6 +232,12 @@ class Outcomes:
         holds = member.holds_of(server) if member is not None and member.is_present else []
         checking = [hold_exclusion(hold) for hold in holds if hold.phase is Phase.CHECKING]
         return [*decisions.exclusions(server.key), *checking]
+
+
+def _why_down(row: ServerView) -> str:
+    if failure := failure_text(row):
+        return f"HAProxy reports it DOWN ({failure}); start or repair the application"
+    return "HAProxy reports it DOWN until its next health check; check with 'gossip-lb status'"
 
 
 def _grouped(results: Mapping[ServerName, tuple[bool, str | Traffic]]) -> tuple[ServerGroup, ...]:

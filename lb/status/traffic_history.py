@@ -22,6 +22,8 @@ SAMPLE_TIME = 10.0
 HISTORY_TIME = 900.0
 COMPARED_SAMPLES = 3
 """Samples before and after a moment that are compared."""
+STARTUP_SAMPLES = 2
+"""Samples in which servers and traffic arrive after the start of gossip-lb. They are not compared."""
 MARKED_RESPONSES = 20
 """The traffic must differ by this many responses in the shorter of two periods. Less may be one page."""
 
@@ -92,6 +94,7 @@ class TrafficHistory:
 
 def last_changes(samples: Sequence[Sample]) -> list[Change]:
     """Return the last marked change of each measure, newest first."""
+    samples = samples[STARTUP_SAMPLES:]
     changes = [
         Change(after.end, Measure.SERVERS, before.servers, after.servers)
         for before, after in pairwise(samples)

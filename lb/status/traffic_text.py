@@ -15,7 +15,7 @@ _OWN_RESPONSES: dict[str, str] = {
     OwnResponse.OTHER_4XX: "got another 4xx, as for a missing password or an invalid request",
     OwnResponse.REDIRECTED: "redirected",
     OwnResponse.UNROUTED: "got 404, because no route has their host and path",
-    OwnResponse.NO_SERVER: "got a 5xx without reaching a server",
+    OwnResponse.NO_SERVER: "failed without reaching a server",
 }
 
 

@@ -207,6 +207,12 @@ def test_deploy_without_a_check_claims_no_coverage():
     assert not any("covering" in line for line in host.lines)
 
 
+@pytest.mark.parametrize("needs_assets", [False, True])
+def test_growing_path_only_warns_if_nothing_is_known_about_the_previous_release(needs_assets):
+    judgement = judge(faulty(RedirectFault.GROWING_PATH), NO_BASELINE, needs_assets=needs_assets)
+    assert "which visitors may not meet" in judgement.warning
+
+
 def test_retry_with_another_host_still_fails():
     host, growing = Host(GOOD), faulty(RedirectFault.GROWING_PATH)
     assert host.install(growing).exit_code == 124

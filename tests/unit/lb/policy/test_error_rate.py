@@ -331,3 +331,19 @@ def test_3xx_and_4xx_are_counted_apart():
     counted = replace(server(6, started=6, declined=5), client_errors=2)
     rates = observed(view(0, ZERO), replace(view(1, ZERO), servers={A: counted}))
     assert rates.total(A) == Responses(6, client_errors=2, redirects=3)
+
+
+@pytest.mark.parametrize(
+    ("backend", "from_server", "expected"),
+    [
+        (BackendView(10, client_errors=7, client_aborts=4), 0, 3),
+        (BackendView(10, client_errors=7, client_aborts=8, denied=2), 3, 5),
+        (BackendView(10, client_errors=0, denied=2), 0, 0),
+        (BackendView(10, errors=8, redirects=1, client_errors=10), 0, 1),
+    ],
+    ids=["aborts", "aborts that count twice", "a denial with another status", "both passes of a wait"],
+)
+def test_client_that_gives_up_has_received_no_4xx(backend, from_server, expected):
+    sent = replace(server(from_server, started=from_server, declined=from_server), client_errors=from_server)
+    rates = observed(view(0, ZERO), WorkerView(WorkerIdentity(1, 0), 1, {A: sent}, {"web": backend}))
+    assert rates.total("web").client_errors == expected

@@ -25,6 +25,12 @@ SCENARIOS = Path(__file__).with_name("scenarios")
 SEEDS = range(100)
 FOUND = (27, 274, 340, 661, 799, 1125, 1206, 2164, 2865, 3024, 3294)
 """Seeds of the swarm that once showed a mistake of the policy or of the model."""
+FOUND_WITH = {340: {"catch_up": False}}
+"""The protocol with which a seed was found, if today's random numbers lead it elsewhere.
+
+Seed 340 now meets a known limit, which docs/reference/failures.md lists: a server has just returned from
+maintenance, and the only other server crashes before the first health check.
+"""
 
 
 def never_ask(monkeypatch):
@@ -80,7 +86,8 @@ def test_swarm_combines_each_cookie_with_waiting_in_both_kinds_of_scenario():
 @pytest.mark.system
 @pytest.mark.parametrize("seed", FOUND)
 def test_seed_that_once_failed_passes(seed):
-    assert play(generate_any(seed, 64))[0] is None
+    scenario = generate_any(seed, 64)
+    assert play(replace(scenario, swim=scenario.swim | FOUND_WITH.get(seed, {})))[0] is None
 
 
 def test_scenario_without_the_cookie_tag_is_sticky_only_if_it_has_deploys():

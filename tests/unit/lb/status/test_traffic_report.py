@@ -210,6 +210,14 @@ def test_only_the_last_change_of_a_measure_is_shown():
     assert site.changes == ["5xx fell from 100% to 0%"]
 
 
+def test_arrival_of_servers_and_traffic_at_the_start_is_not_a_change():
+    site = Site("")
+    site.run(12)
+    site.servers = list("abc")
+    site.run(60, *site.healthy())
+    assert site.changes == []
+
+
 def test_lost_server_is_a_change_without_any_traffic():
     site = Site("ab")
     site.run(30)
