@@ -140,6 +140,8 @@ class CatchUp:
             self._attempted_at = now
             self._unlisted = dict.fromkeys(each.name for each in self._table.live_peers(len(self._table)))
             self._emit(OpenPushPull(peer.address, peer.name, join=False))
+        elif CATCH_UP in self._deadlines:
+            self._schedule(now, PING_AFTER)  # saves the wake-up for a second ping
         return True
 
     def receive_rows(self, rows: Iterable[NodeState]) -> None:

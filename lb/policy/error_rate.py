@@ -17,9 +17,11 @@ A backend's counts include the 502, 503 and 504 that the load balancer generated
 connection it closed without a response. A request that succeeded on a retry is a success for the backend.
 """
 
+from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
 from math import inf
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -77,9 +79,12 @@ _NOTHING_OPEN = _Open()
 
 
 class _Bucket(Struct, frozen=True, gc=False):
+    """A subject's totals before and after the responses that were first seen at the time `at`."""
+
     at: float
-    responses: Responses
     since: float  # the responses have arrived after this time
+    before: Responses
+    after: Responses
 
 
 class ErrorRates:
@@ -129,16 +134,19 @@ class ErrorRates:
 
     def recent(self, subject: Subject, now: float, window: float = WINDOW) -> Responses:
         """Return the responses of the last `window` seconds. Only `WINDOW` seconds of traffic are stored."""
-        buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
-        recent = sum((each.responses for each in buckets if each.at > now - window), NO_RESPONSES)
+        buckets = self._buckets_after(subject, now - window)
+        recent = buckets[-1].after - buckets[0].before if buckets else NO_RESPONSES
         # The header of a truncated response may be older than the window.
         return recent if recent.errors <= recent.total else replace(recent, total=recent.errors)
 
     def span(self, subject: Subject, now: float) -> float:
         """Return the seconds that the `recent` responses cover, which is slightly more than `WINDOW`."""
-        buckets = tuple(self._buckets.get(subject, ()))
-        since = next((each.since for each in buckets if each.at > now - WINDOW), now)
-        return max(WINDOW, now - since)
+        buckets = self._buckets_after(subject, now - WINDOW)
+        return max(WINDOW, now - buckets[0].since) if buckets else WINDOW
+
+    def _buckets_after(self, subject: Subject, start: float) -> tuple[_Bucket, ...]:
+        buckets = tuple(self._buckets.get(subject, ()))  # copying is atomic, and iterating is not
+        return buckets[bisect_right(buckets, start, key=attrgetter("at")) :]
 
     def waiting(self, server: ServerName) -> int:
         """Return the server's requests that have no response header yet.
@@ -221,16 +229,17 @@ class ErrorRates:
             yield backend, _of_backend(increase, ends[backend])
 
     def _add(self, subject: Subject, increase: Responses, since: float, now: float) -> None:
-        self._totals[subject] = self.total(subject) + increase
+        before = self.total(subject)
+        after = self._totals[subject] = before + increase
         if increase.errors or increase.retried or increase.abandoned:
             self._failed_at[subject] = now
         buckets = self._buckets.get(subject)
         if buckets is None:
             buckets = self._buckets[subject] = deque(maxlen=int(WINDOW / BUCKET_TIME) + 1)
         if buckets and now < buckets[-1].at + BUCKET_TIME:
-            buckets[-1] = replace(buckets[-1], responses=buckets[-1].responses + increase)
+            buckets[-1] = replace(buckets[-1], after=after)
         else:
-            buckets.append(_Bucket(now, increase, since))
+            buckets.append(_Bucket(now, since, before, after))
 
 
 class _Ends(Struct, frozen=True, gc=False):

@@ -195,3 +195,19 @@ def test_at_most_eight_members_are_probed_once():
     merge(rig, *(row(f"n{number}", state=MemberState.LEFT) for number in range(1, 10)))
     run_with_acks(rig, 2)
     assert rig.node.detector.probes == 8
+
+
+def test_ack_saves_the_wake_up_for_a_second_ping():
+    rig = balancer()
+    rig.advance(0.31)
+    ack_last_ping(rig)
+    assert rig.node.deadlines.when(CATCH_UP) == pytest.approx(rig.now + 0.3)
+
+
+def test_late_ack_does_not_restart_the_pings_of_a_former_load_balancer():
+    rig = balancer()
+    rig.advance(0.31)
+    rig.node.announce(b"", rig.now, 0)
+    rig.advance(0.2)
+    ack_last_ping(rig)
+    assert CATCH_UP not in rig.node.deadlines
