@@ -78,7 +78,9 @@ class TrafficFacts:
     def of_backend(self, name: str) -> TrafficRow:
         """Return what the clients of an HTTP backend have received, including HAProxy's own responses."""
         received, sent = self._rates.recent(name, self._now), self.from_servers(name)
-        responses = replace(received, timed=sent.timed, seconds=sent.seconds)
+        # The backend's count may omit a server's 4xx whose client has left before the end of its upload.
+        client_errors = min(max(received.client_errors, sent.client_errors), received.total)
+        responses = replace(received, client_errors=client_errors, timed=sent.timed, seconds=sent.seconds)
         facts = Facts(responses, self._rates.span(name, self._now), name in self._with_upper_bound)
         return _row(facts, _own_responses(received - sent))
 

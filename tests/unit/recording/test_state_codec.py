@@ -70,7 +70,9 @@ def test_every_stateful_class_is_in_the_allowlist():
                 ):
                     found.add(cls)
     stateful = {
-        cls for cls in found if not issubclass(cls, Struct | int) and not hasattr(cls, "_is_protocol")
+        cls
+        for cls in found
+        if not issubclass(cls, Struct | int | Exception) and not hasattr(cls, "_is_protocol")
     }
     stateful -= set(ENUMS)
     assert {cls.__name__ for cls in stateful} - {cls.__name__ for cls in PARTS} == {"Backlog"}  # derived

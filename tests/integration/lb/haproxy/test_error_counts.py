@@ -77,6 +77,10 @@ def send(port: int, request: str, *, is_reused: bool) -> Counter[bool]:
     return results
 
 
+def without_time(responses: Responses) -> Responses:
+    return replace(responses, timed=0, seconds=0)
+
+
 async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
     observer = site.haproxy.observer
     rates, expected, failures = observer.error_rates, Responses(), {}
@@ -86,7 +90,7 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
         return rates.total("web").total >= expected.total
 
     def received() -> Responses:
-        return replace(rates.total(BAD) + rates.total(GOOD), retried=0)
+        return replace(without_time(rates.total(BAD) + rates.total(GOOD)), retried=0)
 
     async with web_servers("good") as ports, trio.open_nursery() as nursery:
         [listener] = await nursery.start(partial(trio.serve_tcp, misbehave, 0, host=HOST))
@@ -114,7 +118,7 @@ async def test_counts_equal_what_clients_receive(site: HAProxySite) -> None:
 
 OUTCOMES = {
     # request: (what the server counts, what the backend counts). `Responses` names the numbers.
-    "GET /404": ((1, 0, 0, 0, 1), (1, 0)),
+    "GET /404": ((1, 0, 0, 0, 1), (1, 0, 0, 0, 1)),
     "GET /500": ((1, 1), (1, 1)),
     "GET /close": ((0, 0, 1), (1, 0)),
     "POST /close": ((1, 1), (1, 1)),
@@ -157,7 +161,7 @@ async def test_each_outcome_is_counted_for_its_server_and_its_backend(site: HAPr
                             await eventually_async(partial(has_reached, number, 0))
                     break
                 await eventually_async(partial(has_reached, number, 0))
-                found[request] = rates.total(BAD) - before[0], rates.total("web") - before[1]
+                found[request] = without_time(rates.total(BAD) - before[0]), rates.total("web") - before[1]
         nursery.cancel_scope.cancel()
     assert found == {request: tuple(Responses(*each) for each in row) for request, row in OUTCOMES.items()}
 

@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from gossip.deploy.soak import Soak
 from gossip.drain.hold_query import Counters, Report, Verdict
@@ -77,7 +78,13 @@ def assert_counts(replay: Replay, exchange: Exchange, label: str) -> None:
     if exchange.setup == "waited" and has_failed(exchange):  # the backend may count both passes
         assert 1 <= web.errors <= web.total <= 2, label
     else:
-        assert web == Responses(1, has_failed(exchange)), label
+        is_redirect, is_4xx = (exchange.result[0] == digit for digit in "34")
+        assert replace(web, client_errors=0) == Responses(1, has_failed(exchange), redirects=is_redirect), (
+            label
+        )
+        # After a client abort, the backend's 4xx may be HAProxy's own 400. The server's count stays exact.
+        assert web.client_errors == is_4xx or (is_4xx and total(exchange, "web.cli_abrt")), label
+        assert a.client_errors + b.client_errors == is_4xx, label
     if total(exchange, "b.stot"):
         assert a == Responses(retried=1), label
     else:

@@ -140,6 +140,14 @@ def test_ordinary_variation_is_no_difference(traffic):
     assert site.differences == {}
 
 
+def test_4xx_of_a_server_counts_for_its_backend_even_if_the_backend_has_missed_it():
+    site = Site()
+    site.send("a", 413, 4)
+    site.counts[BACKEND].update(hrsp_4xx=-4, hrsp_2xx=4)
+    site.run(1)
+    assert site.web.by_class == {"2xx": 0, "3xx": 0, "4xx": 4, "5xx": 0}
+
+
 def test_a_few_responses_are_not_compared():
     site = Site()
     site.run(1, ("a", 200, 50), ("b", 404, 4, 3000))
