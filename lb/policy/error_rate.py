@@ -163,9 +163,9 @@ class ErrorRates:
         """
         return now < self._retried_at.get(server, -inf) + MAX_RETRY_DELAY
 
-    def has_sent_5xx(self, server: ServerName, now: float) -> bool:
-        """Return whether `server` itself has sent a 5xx recently. Its other errors have no valid response."""
-        return now < self._sent_5xx_at.get(server, -inf) + WINDOW
+    def has_sent_5xx(self, subject: Subject, now: float) -> bool:
+        """Return whether `subject` has sent a 5xx recently. Its other errors have no valid response."""
+        return now < self._sent_5xx_at.get(subject, -inf) + WINDOW
 
     def has_streams(self, name: ServerName, server: ServerView) -> bool:
         """Return whether a request is open after its response header: a WebSocket, event stream or download.
@@ -226,6 +226,8 @@ class ErrorRates:
             timed, seconds = time_between(previous, server, finished)
             yield name, replace(ended.responses, timed=timed, seconds=seconds)
         for backend, increase in backends.items():
+            if increase.errors:
+                self._sent_5xx_at[backend] = after.taken_at
             yield backend, _of_backend(increase, ends[backend])
 
     def _add(self, subject: Subject, increase: Responses, since: float, now: float) -> None:

@@ -62,6 +62,7 @@ class BackendHealth(Struct, frozen=True):
         slow: the number of serving servers whose last health check has timed out.
         from_servers: the sum of the servers' recent counts, without HAProxy's own responses.
         sending_5xx: the servers that have recently sent a 5xx themselves; only `failing` servers, if any.
+        has_sent_5xx: whether clients have recently received a 5xx, from a server or from HAProxy.
         requests: the requests in flight at the servers.
         waiting: the requests at the servers that have no response header yet.
         backlogged: the servers that are far slower than the others, in rotation or ejected, sorted by name.
@@ -86,6 +87,7 @@ class BackendHealth(Struct, frozen=True):
     has_only_redirects: bool  # every health check that passes gets a redirect
     from_servers: Responses = NO_RESPONSES
     sending_5xx: tuple[str, ...] = ()
+    has_sent_5xx: bool = False
     requests: int = 0
     waiting: int = 0
     backlogged: tuple[str, ...] = ()
@@ -239,6 +241,7 @@ class BackendJudge:
             has_only_redirects=bool(passed) and all(check.is_redirect for check in passed),
             from_servers=from_servers,
             sending_5xx=tuple(sorted(each.server for each in sending_5xx)),
+            has_sent_5xx=self._rates.has_sent_5xx(name, now),
             requests=sum(server.requests for server in servers.values()),
             waiting=sum(map(self._rates.waiting, servers)),
             backlogged=tuple(sorted(each.server for each in findings.backlogs if each in servers)),

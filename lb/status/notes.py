@@ -32,10 +32,10 @@ _HANGING = (
     "if a server's HOST answers 'ping' but not 'ping -s 2000 HOST', correct the MTU"
 )
 _CLOSING = "connections to the servers fail or close without a response"
-_NO_RESPONSE = (
-    "requests got no complete response: the application has crashed, was too slow, sent an invalid response, "
-    "or closed an idle connection just as HAProxy reused it (raise its keep-alive timeout); "
-    "HAProxy's log shows all cases but the last"
+_INVALID = "responses were invalid, incomplete or too late; search HAProxy's log for 'request failed'"
+_LOST = (
+    "requests lost their connection: the application has crashed, or has closed an idle connection just as "
+    "HAProxy reused it; read the application's log, and raise its keep-alive timeout"
 )
 _CHECK_REMEDIES = {
     "SOCKERR": (
@@ -88,6 +88,7 @@ def _failure_cause(backend: BackendHealth) -> str:
     is_closing = is_unexplained and sent.retried > sent.errors
     do_requests_last = backend.requests >= max(MIN_REQUESTS, sent.total)
     lacks_responses = sent.errors >= MIN_ERRORS and not backend.sending_5xx
+    symptom = _INVALID if backend.has_sent_5xx else _LOST  # HAProxy logs only the failures that it answers
     rules = (
         (is_hanging, f"{backend.waiting} requests get no response; unless they are long polls, {_HANGING}"),
         (backend.excess_delay, "requests queue; add servers or workers, or find out what has become slow"),
@@ -95,7 +96,7 @@ def _failure_cause(backend: BackendHealth) -> str:
         (is_closing and has_successes, f"{_CLOSING}, as after a crash or a restart; {_READ_LOG}"),
         (is_closing, f"{_CLOSING}; the application expects TLS or another protocol, or crashes; {_READ_LOG}"),
         (is_unexplained and do_requests_last and sent.errors, f"responses do not finish; {_HANGING}"),
-        (lacks_responses and not has_other_note, f"{sent.errors} recent {_NO_RESPONSE}"),
+        (lacks_responses and not has_other_note, f"{sent.errors} recent {symptom}"),
     )
     return next((text for applies, text in rules if applies), "")
 

@@ -155,7 +155,7 @@ def misspelt_backend(drill):
     drill.visit()
 
 
-@incident("sent an invalid response.*HAProxy's log", Step("lb-1", LOG, "response is invalid, too large"))
+@incident("responses were invalid", Step("lb-1", LOG, "response is invalid, too large"))
 def invalid_headers(drill):
     drill.start(MISTAKE="large header")
     drill.visit()
@@ -283,7 +283,7 @@ def crash_loop(drill):
         load.wait_for(10)
 
 
-@incident("was too slow.*HAProxy's log", Step("lb-1", LOG, "within timeout_server"))
+@incident("too late", Step("lb-1", LOG, "within timeout_server"))
 def one_page_times_out(drill):
     drill.start(f'{SETTINGS}[lb.haproxy]\ntimeout_server = "2s"\n')
     drill.visit(rate=20)

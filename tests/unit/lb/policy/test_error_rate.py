@@ -347,3 +347,9 @@ def test_client_that_gives_up_has_received_no_4xx(backend, from_server, expected
     sent = replace(server(from_server, started=from_server, declined=from_server), client_errors=from_server)
     rates = observed(view(0, ZERO), WorkerView(WorkerIdentity(1, 0), 1, {A: sent}, {"web": backend}))
     assert rates.total("web").client_errors == expected
+
+
+@pytest.mark.parametrize(("counters", "expected"), [((1, 1, 0), True), ((0, 0, 1), False)])
+def test_closed_connection_is_no_5xx_of_the_backend(counters, expected):
+    rates = observed(view(0, ZERO), view(1, counters))
+    assert (rates.total("web").errors, rates.has_sent_5xx("web", 1)) == (1, expected)
