@@ -353,3 +353,8 @@ def test_client_that_gives_up_has_received_no_4xx(backend, from_server, expected
 def test_closed_connection_is_no_5xx_of_the_backend(counters, expected):
     rates = observed(view(0, ZERO), view(1, counters))
     assert (rates.total("web").errors, rates.has_sent_5xx("web", 1)) == (1, expected)
+
+
+def test_responses_without_another_class_are_2xx():
+    assert Responses(10, 1, client_errors=2, redirects=3).by_class == {"2xx": 4, "3xx": 3, "4xx": 2, "5xx": 1}
+    assert Responses(1, 1, client_errors=1).by_class["2xx"] == 0
