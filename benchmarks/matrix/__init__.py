@@ -1,1 +1,1 @@
-"""Compares the losses of a site behind `gossip-lb` and behind plain HAProxy, fault by fault."""
+"""Compares the losses of a site behind `gossip-lb`, its last release and plain HAProxy, fault by fault."""

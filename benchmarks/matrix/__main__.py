@@ -1,6 +1,7 @@
-"""Compare the requests that a site loses behind gossip-lb and behind plain HAProxy, fault by fault.
+"""Compare the requests that a site loses behind gossip-lb, its last release and plain HAProxy.
 
-The exit code is 1 if gossip-lb loses too much in a cell, and 2 if a cell could not be measured.
+The exit code is 1 if a cell is worse than the last release's beyond noise, and 2 if a cell could not be
+measured.
 """
 
 import argparse
@@ -12,12 +13,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from benchmarks.matrix import verdict
 from benchmarks.matrix.cells import GRID, Cell, Fault, draw, select
-from benchmarks.matrix.picture import format_percent, picture
+from benchmarks.matrix.picture import CONTENDERS, format_percent, picture
 from benchmarks.matrix.results import Contender, Result
 from benchmarks.matrix.runner import Runner, SiteError, fork_servers, has_haproxy
 from benchmarks.matrix.site import SETTINGS
+from benchmarks.matrix.verdict import MAX_RUNS, Verdict, judge, judge_figures
 from gossip.errors import ConfigError
 from tests.support.paths import ROOT
 
@@ -41,14 +42,14 @@ def build_parser() -> argparse.ArgumentParser:
         "--repeat",
         type=positive,
         metavar="RUNS",
-        help="runs of each cell [default: 1, and 5 more if doubtful]",
+        help=f"runs of each cell [default: 1, and up to {MAX_RUNS} while the cell looks worse]",
     )
     add(
         "--contenders",
         nargs="+",
         type=Contender,
-        choices=list(Contender),
-        default=list(Contender),
+        choices=list(CONTENDERS),
+        default=list(CONTENDERS),
         help="the sites to run and to draw [default: all]",
     )
     add(
@@ -59,7 +60,7 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="LINE",
         help="add a line to the table [lb] of both versions, such as 'backend.web.eject = true'",
     )
-    add("--jobs", type=positive, default=6, help="cells that run at once [default: %(default)s]")
+    add("--jobs", type=positive, default=4, help="cells that run at once [default: %(default)s]")
     add(
         "--results",
         type=Path,
@@ -105,8 +106,11 @@ def check_requirements(cells: list[Cell], settings: list[str]) -> None:
 
 
 def report(result: Result) -> str:
-    """Return a line with the cell's totals, and a line with the reasons for each contender's losses."""
+    """Return a line with the cell's totals, and lines with the worse figures and the reasons for losses."""
     totals, details = [], []
+    for figure, verdict in judge_figures(result).items():
+        if verdict is not Verdict.OK:
+            details.append(f"{'':9}{verdict}: {figure}")
     for contender in Contender:
         losses = result.losses(contender)
         if losses is None:
@@ -118,7 +122,8 @@ def report(result: Result) -> str:
             for client, counts in result.reasons(contender).items()
         ]
         if result.cell.fault is Fault.VANISH:
-            clients.append(f"last stream ended after {result.closing_time(contender):.1f} s")
+            seconds = max(run.closing_time(contender) for run in result.runs if contender in run.outcomes)
+            clients.append(f"last stream ended after {seconds:.1f} s")
         if clients:
             details.append(f"{'':9}{contender}: {', '.join(clients)}")
     idle_cores = min(run.idle_cores for run in result.runs)
@@ -126,8 +131,7 @@ def report(result: Result) -> str:
     conditions = f"runs {len(result.runs)}, idle cores {idle_cores:.1f}, lag {1000 * lag:.0f} ms"
     if lag > MAX_LAG:
         conditions += ", DISTURBED"
-    word = "MISSED" if verdict.is_missed(result) else "ok"
-    return "\n".join([f"{word:7}{result.cell.name:24} {', '.join(totals)}; {conditions}", *details])
+    return "\n".join([f"{judge(result):9}{result.cell.name:24} {', '.join(totals)}; {conditions}", *details])
 
 
 async def measure(cells: list[Cell], sockets: dict[Contender, str], options: argparse.Namespace) -> None:
@@ -168,13 +172,14 @@ def main(arguments: list[str] | None = None) -> int:
     results = [result for cell in cells if (result := Result.load(folder, cell))]
     if results:
         (options.picture or folder / "matrix.svg").write_text(picture(results, options.contenders))
-    missed = [result.cell.name for result in results if verdict.is_missed(result)]
-    print(
-        f"{len(results)} of {len(cells)} cells have results in {folder}. Missed: {' '.join(missed) or 'none'}"
-    )
+    verdicts = {result.cell.name: judge(result) for result in results}
+    print(f"{len(results)} of {len(cells)} cells have results in {folder}.")
+    for verdict in (Verdict.UNJUDGED, Verdict.DOUBTFUL, Verdict.WORSE):
+        if names := [name for name in verdicts if verdicts[name] is verdict]:
+            print(f"{verdict}: {' '.join(names)}")
     if len(results) < len(cells):
         return 2
-    return 1 if missed else 0
+    return 1 if Verdict.WORSE in verdicts.values() else 0
 
 
 if __name__ == "__main__":

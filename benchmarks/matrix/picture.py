@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from itertools import product
 
-from benchmarks.matrix import verdict
-from benchmarks.matrix.cells import LIGHT_LOAD, Cell, Fault, Scope
+from benchmarks.matrix.cells import Cell, Fault, Scope
 from benchmarks.matrix.results import Contender, Losses, Result
+from benchmarks.matrix.verdict import Verdict, judge
 
 FAULTS = {
     Fault.CUT: "Link cut",
@@ -34,7 +34,7 @@ MARGIN, LABELS, COLUMN, TOP, LINE, PADDING = 16, 146, 118, 94, 12, 4
 NUMBER, BAR = 36, 74
 """The widths of a cell's numbers, and of a bar for 100%."""
 MIN_WIDTH = 870
-GREY, BLACK, RULE, MISSED = "#666", "#000", "#ddd", "#ffd9d9"
+GREY, BLACK, RULE, RED = "#666", "#000", "#ddd", "#ffd9d9"
 
 
 def picture(results: Sequence[Result], contenders: Sequence[Contender]) -> str:
@@ -106,8 +106,8 @@ def _heading(shown: list[Contender], columns: list[tuple[str, bool, int]]) -> It
 
 
 def _cell(result: Result, shown: list[Contender], x: int, y: int, height: int) -> Iterator[str]:
-    if verdict.is_missed(result):
-        yield _rectangle(x, y + 1, COLUMN - 2, height - 2, MISSED)
+    if judge(result) is Verdict.WORSE:
+        yield _rectangle(x, y + 1, COLUMN - 2, height - 2, RED)
     if len(result.runs) > 1:
         yield _text(x + 2, y + PADDING + LINE - 2, "*", GREY)
     for index, contender in enumerate(shown):
@@ -123,19 +123,12 @@ def _cell(result: Result, shown: list[Contender], x: int, y: int, height: int) -
 
 
 def _notes(results: Sequence[Result]) -> Iterator[str]:
-    missed = sum(map(verdict.is_missed, results))
+    worse = sum(judge(result) is Verdict.WORSE for result in results)
     yield (
-        f"Red ({missed} of {len(results)} cells): gossip-lb loses over {verdict.MARGIN} points more than"
-        f" plain HAProxy, or alone fails a kind of client in a fault of up to {verdict.SHORT_FAULT} s."
+        f"Red ({worse} of {len(results)} cells): gossip-lb is worse than its release {Contender.RELEASE},"
+        " beyond the noise between two sites of that release."
     )
-    yield (
-        f"Also red: a slow host fails {verdict.SLOW_HOST_LOSS}% at {LIGHT_LOAD}% load with eject = true,"
-        f" or a vanished host's streams stay open for over {verdict.MAX_CLOSING_TIME} s."
-    )
-    yield (
-        f'"wait" means wait_for_server. Otherwise, a kill of all hosts for {verdict.SHORT_RESTART} s'
-        f" is judged against gossip-lb {Contender.RELEASE}."
-    )
+    yield '"wait" means wait_for_server. With a slow host, gossip-lb has eject = true.'
     yield "A star marks the sum of several runs. A run counts requests before, during and after its fault."
     settings = sorted({line for result in results for line in result.settings})
     if settings:

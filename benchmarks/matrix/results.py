@@ -17,6 +17,7 @@ class Contender(StrEnum):
 
     OURS = "ours"  # the working tree
     RELEASE = LAST_VERSION
+    TWIN = f"{LAST_VERSION}-twin"  # a second site of the release, which shows the noise
     PLAIN = "plain"
 
 
@@ -47,6 +48,15 @@ class Run(Struct, frozen=True):
     fault_end: float
     idle_cores: float
     outcomes: dict[Contender, Outcome]
+
+    def closing_time(self, contender: Contender) -> float:
+        """Return the most seconds from the fault's start to the end of a lost WebSocket or TCP session."""
+        times = [
+            failure.ended - self.fault_start
+            for failure in self.outcomes[contender].failures
+            if failure.client in (Client.WEBSOCKET, Client.TCP)
+        ]
+        return max(times, default=0.0)
 
 
 class Losses(NamedTuple):
@@ -84,17 +94,6 @@ class Result(Struct):
     def moved(self, contender: Contender) -> int:
         """Return how many sticky clients have changed their host, in all runs."""
         return sum(outcome.moved for outcome in self.outcomes(contender))
-
-    def closing_time(self, contender: Contender) -> float:
-        """Return the most seconds from a fault's start to the end of a lost WebSocket or TCP session."""
-        times = [
-            failure.ended - run.fault_start
-            for run in self.runs
-            if contender in run.outcomes
-            for failure in run.outcomes[contender].failures
-            if failure.client in (Client.WEBSOCKET, Client.TCP)
-        ]
-        return max(times, default=0.0)
 
     def reasons(self, contender: Contender) -> dict[Client, Counter[str]]:
         """Count why requests have failed, for each kind of client that has lost any."""

@@ -12,17 +12,18 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 
 from msgspec import json
 
 from benchmarks.comparison.namespace import DIE_WITH_PARENT, ISOLATE
 from benchmarks.comparison.results import Origin
-from benchmarks.matrix import verdict
 from benchmarks.matrix.cells import VERSIONS, Cell
 from benchmarks.matrix.results import Contender, Outcome, Result, Run
 from benchmarks.matrix.schedule import plan
 from benchmarks.matrix.site import SiteConfig
+from benchmarks.matrix.verdict import Verdict, judge
 from tests.support.paths import ROOT
 from tests.support.releases import LAST_RELEASE, extract
 
@@ -52,23 +53,20 @@ class Runner:
         self._starting = asyncio.Semaphore(MAX_STARTING)
 
     async def measure(self, cell: Cell, runs: int | None) -> Result:
-        """Run `cell` this many times. With None, run it once, and repeat it if it is doubtful."""
+        """Run `cell` this many times. With None, run it once, and repeat it while it is doubtful."""
         Result.path(self._folder, cell).unlink(missing_ok=True)
         shutil.rmtree(self._folder / cell.name, ignore_errors=True)
         result = Result(cell, self._origin, self._settings, [])
-        result.runs += await self._run_many(cell, range(runs or 1), list(self._fork_servers))
-        if runs is None and verdict.is_doubtful(result):
-            numbers = range(1, 1 + verdict.REPEATS)
-            needed = Contender.OURS, Contender.PLAIN, verdict.baseline(cell)
-            contenders = [contender for contender in self._fork_servers if contender in needed]
-            result.runs += await self._run_many(cell, numbers, contenders)
+        result.runs += await asyncio.gather(*(self._run(cell, number) for number in range(runs or 1)))
+        while runs is None and judge(result) is Verdict.DOUBTFUL:
+            result.runs.append(await self._run(cell, len(result.runs)))
         result.save(self._folder)
         return result
 
-    async def _run_many(self, cell: Cell, numbers: range, contenders: list[Contender]) -> list[Run]:
-        return await asyncio.gather(*(self._run(cell, number, contenders) for number in numbers))
-
-    async def _run(self, cell: Cell, number: int, contenders: list[Contender]) -> Run:
+    async def _run(self, cell: Cell, number: int) -> Run:
+        contenders = list(self._fork_servers)
+        # The order of the starts sets the phase of each site's timers, and must not favour a site.
+        Random(f"order {cell.name} {number}").shuffle(contenders)
         sites = {contender: _SiteProcess(self._config(cell, number, contender)) for contender in contenders}
         async with self._running:
             try:
@@ -161,7 +159,10 @@ def has_haproxy(version: str) -> bool:
 
 @contextmanager
 def fork_servers(contenders: Sequence[Contender]) -> Iterator[dict[Contender, str]]:
-    """Run the fork servers that `contenders` need, and yield the path of each contender's socket."""
+    """Run the fork servers that `contenders` need, and yield the path of each contender's socket.
+
+    The release always comes with its twin.
+    """
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(MAX_FILES, hard_limit),) * 2)
     with ExitStack() as stack:
@@ -170,6 +171,7 @@ def fork_servers(contenders: Sequence[Contender]) -> Iterator[dict[Contender, st
         if Contender.RELEASE in contenders:
             extract(LAST_RELEASE, folder, "gossip", "lb")
             sockets[Contender.RELEASE] = stack.enter_context(_fork_server(folder, folder / "release.sock"))
+            sockets[Contender.TWIN] = sockets[Contender.RELEASE]
         yield sockets
 
 

@@ -1,67 +1,87 @@
-"""Decides whether our site is worse off in a cell than its baseline, which is usually plain HAProxy."""
+"""Decides whether our site is worse than the last release's in a cell, by more than noise.
 
-from fractions import Fraction
+Each run has two sites of the release. They get the same fault and the same requests as our site, so the
+difference between them is noise. A run counts against us only if our figure is higher than both of theirs.
+With unchanged code the three sites are interchangeable, so that happens in at most one of three runs.
 
-from benchmarks.matrix.cells import LIGHT_LOAD, Cell, Fault, Scope
-from benchmarks.matrix.results import Contender, Losses, Result
+The rule counts runs and not requests, because requests fail in clusters: one late health check loses many.
+It therefore needs no assumption about the distribution of the losses, and no margin for each fault.
+"""
 
-SHORT_FAULT = 8
-"""In a fault of up to this many seconds, a kind of client that loses nothing behind plain HAProxy must lose
-nothing behind us. In the total, the few WebSockets and downloads would hardly show."""
-SILENT_FAULTS = Fault.CUT, Fault.LOSS, Fault.PAUSE
-"""If such a fault is short, we must not move more sticky clients than plain HAProxy."""
-MARGIN = 2
-"""Of all requests, we may lose this many percentage points more than the baseline."""
-SHORT_RESTART = 2
-"""Plain HAProxy's retries outlast a crash of all hosts for this many seconds. We need `wait_for_server`."""
-SLOW_HOST_LOSS = 1
-"""Under light load, one slow host must fail less than this percentage of the requests."""
-MAX_CLOSING_TIME = 30
-"""Seconds within which the WebSockets and TCP sessions of one vanished host must be closed."""
-REPEATS = 5
-"""A doubtful cell gets this many further runs, and is judged on the sum of all its runs."""
+from collections import Counter
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import NamedTuple
 
+from benchmarks.matrix.cells import Fault
+from benchmarks.matrix.results import Contender, Result, Run
+from benchmarks.matrix.schedule import Client
 
-def baseline(cell: Cell) -> Contender:
-    """Return the contender against which our site is judged in `cell`."""
-    is_short_restart = (cell.fault, cell.scope) == (Fault.KILL, Scope.ALL) and cell.seconds <= SHORT_RESTART
-    return Contender.RELEASE if is_short_restart and not cell.waits else Contender.PLAIN
+FAILING_SCORE = 8
+"""A figure is worse at this score. Unchanged code reaches it with a probability below 1 in 3,000."""
+CREDIT = 2
+"""A run against us adds 1 to the score, and a run in our favour subtracts this much. Either site of the
+release can make a run count in our favour, so by chance such runs are at least twice as frequent."""
+MAX_RUNS = 2 * FAILING_SCORE
+JUDGED = Contender.OURS, Contender.RELEASE, Contender.TWIN
 
 
-def is_missed(result: Result) -> bool:
-    """Return whether we lose too much. Without its baseline, a cell has only the fixed limits."""
-    if _misses_fixed_limit(result):
-        return True
-    ours, theirs = result.losses(Contender.OURS), result.losses(baseline(result.cell))
-    if ours is None or theirs is None:
-        return False
-    harmed_only_by_us = result.reasons(Contender.OURS).keys() - result.reasons(baseline(result.cell)).keys()
-    if result.cell.seconds <= SHORT_FAULT and harmed_only_by_us:
-        return True
-    is_short_silence = result.cell.seconds <= SHORT_FAULT and result.cell.fault in SILENT_FAULTS
-    if is_short_silence and result.moved(Contender.OURS) > result.moved(baseline(result.cell)):
-        return True
-    return _excess(ours, theirs) > MARGIN
+class Verdict(StrEnum):
+    """The decision about a figure or a cell."""
+
+    OK = "ok"
+    DOUBTFUL = "doubtful"  # it looks worse, but needs more runs
+    WORSE = "WORSE"
+    UNJUDGED = "unjudged"  # our site or the release did not run
 
 
-def is_doubtful(result: Result) -> bool:
-    """Return whether the cell is missed, or has used more than half of the margin."""
-    ours, theirs = result.losses(Contender.OURS), result.losses(baseline(result.cell))
-    if ours is None or theirs is None:
-        return False
-    return is_missed(result) or _excess(ours, theirs) > MARGIN / 2
+class Sample(NamedTuple):
+    """One figure of the three sites in one run. Lower is better."""
+
+    ours: int
+    release: int
+    twin: int
 
 
-def _misses_fixed_limit(result: Result) -> bool:
-    """Judge the faults in which plain HAProxy does too badly to set the limit."""
-    cell, ours = result.cell, result.losses(Contender.OURS)
-    if ours is None or cell.scope is Scope.ALL:
-        return False
-    if cell.fault is Fault.SLOW and cell.load <= LIGHT_LOAD:
-        return ours.percent >= SLOW_HOST_LOSS
-    return cell.fault is Fault.VANISH and result.closing_time(Contender.OURS) > MAX_CLOSING_TIME
+def judge(result: Result) -> Verdict:
+    """Return the verdict on a cell, which is that of its worst figure."""
+    verdicts = judge_figures(result).values()
+    for verdict in (Verdict.WORSE, Verdict.DOUBTFUL, Verdict.OK):
+        if verdict in verdicts:
+            return verdict
+    return Verdict.UNJUDGED
 
 
-def _excess(ours: Losses, theirs: Losses) -> Fraction:
-    """Return the percentage points that we lose in addition. A float could misjudge the exact margin."""
-    return 100 * (Fraction(ours.lost, ours.sent) - Fraction(theirs.lost, theirs.sent))
+def judge_figures(result: Result) -> dict[str, Verdict]:
+    """Return the verdict on each figure, by the figure's name. Only runs with all three sites count."""
+    samples: dict[str, list[Sample]] = {}
+    for run in result.runs:
+        if not run.outcomes.keys() >= set(JUDGED):
+            continue
+        ours, release, twin = (_figures(result.cell.fault, run, contender) for contender in JUDGED)
+        for name in ours:
+            samples.setdefault(name, []).append(Sample(ours[name], release[name], twin[name]))
+    return {name: judge_samples(samples[name]) for name in samples}
+
+
+def judge_samples(samples: Sequence[Sample]) -> Verdict:
+    """Return the verdict on one figure, from at least one run."""
+    against = sum(sample.ours > max(sample.release, sample.twin) for sample in samples)
+    in_favour = sum(sample.ours < max(sample.release, sample.twin) for sample in samples)
+    if against - CREDIT * in_favour >= FAILING_SCORE:
+        return Verdict.WORSE
+    looks_worse = against >= len(samples) / 2
+    if looks_worse and len(samples) < MAX_RUNS:
+        return Verdict.DOUBTFUL
+    return Verdict.OK
+
+
+def _figures(fault: Fault, run: Run, contender: Contender) -> dict[str, int]:
+    """Return a site's figures. Each kind of client has its own, because the total would hide a WebSocket."""
+    outcome = run.outcomes[contender]
+    lost = Counter(failure.client for failure in outcome.failures)
+    figures = {"lost requests": lost.total(), "moved clients": outcome.moved}
+    figures |= {f"lost {client}": lost[client] for client in Client}
+    if fault is Fault.VANISH:  # every site loses the host's streams, so only the time can differ
+        figures["closing time"] = round(run.closing_time(contender))
+    return figures
