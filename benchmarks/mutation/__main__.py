@@ -9,16 +9,20 @@ The exit code is 1 if a mutant survives.
 
 import argparse
 import fcntl
+import os
 import re
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import dataclass
+from itertools import groupby
 from pathlib import Path
 from random import Random
 
 from benchmarks.mutation.coverage_map import CoverageMap, is_product
-from benchmarks.mutation.fork_server import ForkServer
+from benchmarks.mutation.fork_server import ForkServer, Result
 from benchmarks.mutation.mutants import Mutant, mutants_of
 from benchmarks.mutation.probes import Location, location_of
 from benchmarks.mutation.sandbox import STATE, Sandbox, git, working_tree
@@ -44,6 +48,15 @@ class UsageError(Exception):
     """The command cannot run as given."""
 
 
+@dataclass(frozen=True)
+class _Plan:
+    """The tests for the mutants of one statement."""
+
+    tests: list[Result]
+    covering_count: int
+    unmapped_files: list[str]
+
+
 def main(arguments: Sequence[str]) -> int:
     """Return 0 if all mutants are killed, 1 if one survives, and 2 for invalid arguments."""
     options = _parse(arguments)
@@ -54,7 +67,7 @@ def main(arguments: Sequence[str]) -> int:
             files = working_tree()
             mutants = _select_mutants(files, options)
             test_files = _select_test_files(files, options.tests or _related_tests(mutants))
-            killed = _run(files, mutants, test_files, options.budget)
+            killed = _run(files, mutants, test_files, options.budget, options.jobs)
     except (UsageError, FileNotFoundError) as error:
         print(f"mutants: {error}", file=sys.stderr)
         return 2
@@ -76,9 +89,10 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--seed", type=int, default=1, help="seed of the sample [1]")
     add("--tests", nargs="+", metavar="PATH", help="test files or directories [those of the package]")
     add("--budget", type=float, default=60, metavar="SECONDS", help="test time for each mutant [60]")
+    add("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="mutants at a time [one per core]")
     add("--survivors", type=Path, metavar="FILE", help="only the survivors in this output of an earlier run")
     options = parser.parse_args(arguments)
-    for name in ("count", "budget"):
+    for name in ("count", "budget", "jobs"):
         value = getattr(options, name)
         if value is not None and not value > 0:
             parser.exit(2, f"mutants: --{name} must be greater than 0, not {value}\n")
@@ -134,33 +148,52 @@ def _select_test_files(files: Iterable[str], paths: Iterable[str]) -> list[str]:
     return sorted(selected)
 
 
-def _run(files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str], budget: float) -> int:
+def _run(
+    files: Mapping[str, bytes], mutants: list[Mutant], test_files: list[str], budget: float, jobs: int
+) -> int:
     """Print the result for each mutant, and return how many were killed."""
     if not mutants:
         return 0
-    coverage = CoverageMap(files, test_files)
-    locations = [location_of(m.module, m.function, m.statement, m.source.split("\n")) for m in mutants]
-    covering = {location: list(coverage.tests_of(location)) for location in set(locations)}
-    chosen = {location: choose_tests(location[0], tests, budget) for location, tests in covering.items()}
-    needed_files = sorted({file_of(test) for tests in chosen.values() for test in tests})
-    sandbox, killed = Sandbox("mutated", files), 0
-    # Without any file, pytest would collect the whole suite.
-    with closing(ForkServer(sandbox, needed_files or test_files[:1])) as server:
-        trials = Trials(sandbox, server)
-        for mutant, location in zip(mutants, locations, strict=True):
-            name = f"{mutant.module}:{mutant.lines[0]} {mutant.change}"
-            killer = trials.find_killer(mutant, chosen[location])
-            if killer is None:
-                killer = trials.find_killer_in_new_process(
-                    mutant, _unmapped_files(location, coverage, budget)
-                )
-            if killer:
-                killed += 1
-                line = f"killed   {name}  [{killer.outcome.value}: {killer.test}]"
-            else:
-                line = f"SURVIVED {name}  [{len(chosen[location])} of {len(covering[location])} tests]"
-            print(line, flush=True)
-    return killed
+    coverage = CoverageMap(files, test_files, jobs)
+    plans = {location: _plan(location, coverage, budget) for location in set(map(_location, mutants))}
+    needed_files = sorted({file_of(test) for plan in plans.values() for test in plan.tests})
+    # One job takes all mutants of a function, because the same few tests usually kill them.
+    functions = [list(group) for _, group in groupby(mutants, lambda m: (m.module, m.function))]
+    remaining = iter(functions)
+
+    def run_job(number: int) -> int:
+        sandbox = Sandbox(f"mutated-{number}", files)
+        # Without any file, pytest would collect the whole suite.
+        with closing(ForkServer(sandbox, needed_files or test_files[:1])) as server:
+            trials = Trials(sandbox, server)
+            return sum(_try(trials, m, plans[_location(m)]) for function in remaining for m in function)
+
+    with ThreadPoolExecutor(jobs) as pool:
+        return sum(pool.map(run_job, range(min(jobs, len(functions)))))
+
+
+def _location(mutant: Mutant) -> Location:
+    return location_of(mutant.module, mutant.function, mutant.statement, mutant.source.split("\n"))
+
+
+def _plan(location: Location, coverage: CoverageMap, budget: float) -> _Plan:
+    covering = list(coverage.tests_of(location))
+    tests = choose_tests(location[0], covering, budget)
+    return _Plan(tests, len(covering), _unmapped_files(location, coverage, budget))
+
+
+def _try(trials: Trials, mutant: Mutant, plan: _Plan) -> bool:
+    """Print the result for `mutant`, and return whether it was killed."""
+    name = f"{mutant.module}:{mutant.lines[0]} {mutant.change}"
+    killer = trials.find_killer(mutant, plan.tests)
+    if killer is None:
+        killer = trials.find_killer_in_new_process(mutant, plan.unmapped_files)
+    if killer:
+        line = f"killed   {name}  [{killer.outcome.value}: {killer.test}]"
+    else:
+        line = f"SURVIVED {name}  [{len(plan.tests)} of {plan.covering_count} tests]"
+    print(f"{line}\n", end="", flush=True)  # one write, so that the jobs' lines do not mix
+    return killer is not None
 
 
 def _unmapped_files(location: Location, coverage: CoverageMap, budget: float) -> list[str]:

@@ -7,9 +7,11 @@ that executed its function count instead. If the function is also new, those tha
 import pickle
 import shutil
 import sys
+import threading
 import zlib
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 
@@ -18,6 +20,8 @@ from benchmarks.mutation.probes import MAX_PROBES, Location, instrument
 from benchmarks.mutation.sandbox import STATE, Sandbox
 
 _MAP = STATE / "map"
+RECORDERS_PER_JOB = 4
+"""Most tests wait for other processes, so several test files are recorded on each core."""
 
 
 @dataclass(frozen=True)
@@ -35,19 +39,20 @@ def is_product(file: str) -> bool:
 class CoverageMap:
     """The map for `test_files`. Creating it runs the files that have no current record."""
 
-    def __init__(self, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
+    def __init__(self, files: Mapping[str, bytes], test_files: Sequence[str], jobs: int) -> None:
         self._probes: dict[Location, int] = _load("probes") or {}
         if len(self._probes) > MAX_PROBES // 2:  # the probes of deleted statements accumulate
             shutil.rmtree(_MAP)
             self._probes = {}
         self._import_hits: int = _load("import_hits") or 0
+        self._import_lock = threading.Lock()
         self._records: dict[str, _Record] = {}
         for file in test_files:
             record = _load(file)
             if record and record.checksum == zlib.crc32(files[file]):
                 self._records[file] = record
         if missing := [file for file in test_files if file not in self._records]:
-            self._record(files, missing)
+            self._record(files, missing, RECORDERS_PER_JOB * jobs)
         self._numbers: dict[Location, list[int]] = defaultdict(list)
         for location, number in self._probes.items():
             for scope in _scopes(location):
@@ -65,19 +70,20 @@ class CoverageMap:
         """Return whether the statement runs before any test does, for example to compute a constant."""
         return any(self._import_hits >> number & 1 for number in self._numbers.get(location, ()))
 
-    def _record(self, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
+    def _record(self, files: Mapping[str, bytes], test_files: Sequence[str], recorders: int) -> None:
         sandbox = Sandbox("instrumented", {**files, **self._instrumented(files)})
+        shares = [test_files[first::recorders] for first in range(min(recorders, len(test_files)))]
+        with ThreadPoolExecutor(len(shares)) as pool:
+            list(pool.map(lambda share: self._record_share(sandbox, files, share), shares))
+
+    def _record_share(self, sandbox: Sandbox, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
         with closing(ForkServer(sandbox, test_files)) as server:
-            self._import_hits |= server.import_hits
-            _save("import_hits", self._import_hits)
-            for number, file in enumerate(test_files, start=1):
-                print(f"recording {number}/{len(test_files)}: {file}", file=sys.stderr)
-                tests = [Limited(test) for test in server.tests if test.startswith(f"{file}::")]
-                results: list[Result] = []
-                while remaining := tests[len(results) :]:
-                    results += server.run(Request(remaining, wants_hits=True))
-                    if results[-1].outcome is not Outcome.PASSED:
-                        print(f"  {results[-1].outcome.value}: {results[-1].test}", file=sys.stderr)
+            with self._import_lock:
+                self._import_hits |= server.import_hits
+                _save("import_hits", self._import_hits)
+            for file in test_files:
+                print(f"recording {file}", file=sys.stderr)
+                results = _run_each_test(server, file)
                 self._records[file] = _Record(zlib.crc32(files[file]), len(self._probes), results)
                 _save(file, self._records[file])
 
@@ -90,6 +96,16 @@ class CoverageMap:
         _save("probes", self._probes)
         _save("instrumented", modules)
         return {file: content for (file, _), content in modules.items()}
+
+
+def _run_each_test(server: ForkServer, file: str) -> list[Result]:
+    tests = [Limited(test) for test in server.tests if test.startswith(f"{file}::")]
+    results: list[Result] = []
+    while remaining := tests[len(results) :]:
+        results += server.run(Request(remaining, wants_hits=True))
+        if results[-1].outcome is not Outcome.PASSED:
+            print(f"  {results[-1].outcome.value}: {results[-1].test}", file=sys.stderr)
+    return results
 
 
 def _scopes(location: Location) -> tuple[Location, ...]:

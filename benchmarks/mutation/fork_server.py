@@ -12,6 +12,7 @@ import resource
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -26,7 +27,7 @@ from _pytest.runner import runtestprotocol
 from _pytest.warnings import catch_warnings_for_item
 
 from benchmarks.mutation.probes import create_hits, take_hits
-from benchmarks.mutation.sandbox import PYTEST, ROOT, STATE, Sandbox, call_libc, mount
+from benchmarks.mutation.sandbox import PYTEST, ROOT, Sandbox, call_libc, mount
 from tests.support.isolation import enter_private_network
 
 MEMORY_LIMIT = 4 << 30
@@ -80,18 +81,19 @@ class ForkServer:
 
     def __init__(self, sandbox: Sandbox, files: Iterable[str]) -> None:
         self._connection, theirs = Pipe()
-        log = STATE / "pytest.log"
         command = sandbox.python(*MAKE_TEST, *_PLUGIN, f"--connection={theirs.fileno()}", *files)
-        with theirs, log.open("w") as output:
-            self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, pass_fds=[theirs.fileno()]
-            )
-        try:
-            self.tests: list[str] = self._connection.recv()
-            self.import_hits: int = self._connection.recv()  # the probes that ran during the collection
-        except EOFError:
-            self._process.wait()
-            sys.exit(f"cannot collect the tests in a sandbox:\n{log.read_text()}")
+        with tempfile.TemporaryFile("w+") as log:
+            with theirs:
+                self._process = subprocess.Popen(
+                    command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=[theirs.fileno()]
+                )
+            try:
+                self.tests: list[str] = self._connection.recv()
+                self.import_hits: int = self._connection.recv()  # the probes that ran during the collection
+            except EOFError:
+                self._process.wait()
+                log.seek(0)
+                sys.exit(f"cannot collect the tests in a sandbox:\n{log.read()}")
 
     def run(self, request: Request) -> list[Result]:
         """Return the results up to and including the first test that did not pass."""

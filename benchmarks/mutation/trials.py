@@ -72,8 +72,11 @@ class Trials:
             return None
         with self._sandbox.changed(mutant.module, mutant.mutated_source()):
             failure = self._sandbox.first_failure(*MAKE_TEST, *files)
-        if failure is None or self._sandbox.first_failure(*MAKE_TEST, *files):
+        if failure is None:
             return None
+        if not self._known_to_pass.issuperset(files) and self._sandbox.first_failure(*MAKE_TEST, *files):
+            return None
+        self._known_to_pass.update(files)
         return Result(failure, Outcome.FAILED)
 
     def _is_caused_by(self, mutant: Mutant, failed: Limited, outcome: Outcome) -> bool:

@@ -88,7 +88,7 @@ def mutate(project, *arguments):
 
 
 def lines_of(verdict, ended):
-    return [int(line) for line in re.findall(rf"^{verdict} +lb/tiny.py:(\d+)", ended.stdout, re.MULTILINE)]
+    return sorted(map(int, re.findall(rf"^{verdict} +lb/tiny.py:(\d+)", ended.stdout, re.MULTILINE)))
 
 
 @pytest.mark.needs("git", "netns")
@@ -109,7 +109,9 @@ def test_only_untested_lines_survive_and_no_mutant_reaches_outside(project):
 
 
 @pytest.mark.needs("git")
-@pytest.mark.parametrize("argument", ["nowhere", "--since=nowhere", "--tests=nowhere", "--count=0"])
+@pytest.mark.parametrize(
+    "argument", ["nowhere", "--since=nowhere", "--tests=nowhere", "--count=0", "--jobs=0"]
+)
 def test_invalid_argument_is_reported_in_one_line(project, argument):
     ended = mutate(project, argument)
     assert ended.returncode == 2
