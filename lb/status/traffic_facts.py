@@ -99,6 +99,11 @@ def value_of(measure: Measure, responses: Responses) -> float:
     return _as_attempts(measure, responses).failure_rate
 
 
+def shown_response_time(responses: Responses) -> float | None:
+    """Return the response time in seconds as the status shows it, or None if no response was timed."""
+    return round(value_of(Measure.RESPONSE_TIME, responses), 4) if responses.timed else None
+
+
 def is_markedly_higher(measure: Measure, these: Responses, those: Responses) -> bool:
     """Return whether `measure` is higher for `these` than for `those`, by more than chance would explain."""
     if min(these.total, those.total) < MIN_RESPONSES:
@@ -154,7 +159,7 @@ def _row(facts: Facts, own: Mapping[OwnResponse, int]) -> TrafficRow:
         responses=responses.total,
         per_second=round(responses.total / facts.seconds, 2),
         by_class=responses.by_class,
-        response_time=round(value_of(Measure.RESPONSE_TIME, responses), 4) if responses.timed else None,
+        response_time=shown_response_time(responses),
         is_time_upper_bound=facts.is_time_upper_bound,
         from_haproxy={kind.value: count for kind, count in own.items() if count > 0},
     )

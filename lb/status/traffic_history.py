@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gossip.system.wall_clock import WallClock, duration
 from lb.policy.view import NO_RESPONSES, Responses
 from lb.status.model import Measure, SampleRow, TrafficChangeRow
-from lb.status.traffic_facts import COMPARED, MARKED_FACTOR, is_markedly_higher, value_of
+from lb.status.traffic_facts import COMPARED, MARKED_FACTOR, is_markedly_higher, shown_response_time, value_of
 from lb.status.traffic_text import change_text
 
 SAMPLE_TIME = 10.0
@@ -164,7 +164,7 @@ def change_row(change: Change, clock: WallClock) -> TrafficChangeRow:
 def sample_row(sample: Sample, clock: WallClock) -> SampleRow:
     """Return `sample` as the status shows it."""
     responses = sample.responses
-    time = round(value_of(Measure.RESPONSE_TIME, responses), 4) if responses.timed else None
+    time = shown_response_time(responses)
     return SampleRow(
         clock.moment(sample.start), duration(sample.end - sample.start), responses.by_class, time
     )
