@@ -3,6 +3,9 @@
 A drain keeps new clients away from a server. Maintenance also keeps sticky clients away, but it stops the
 health checks. `lb.policy.rules` chooses the drains, and `wanted_states` chooses the maintenance, for HAProxy
 and for the simulator. The usual reason is a member's hold (`gossip.drain.holds`).
+
+With ``on-marked-down shutdown-sessions``, maintenance would abort requests, so it waits until the server is
+idle. Busy sticky clients can then use up a leaving member's `leave_timeout`.
 """
 
 from collections.abc import Callable, Iterable

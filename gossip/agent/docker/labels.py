@@ -175,7 +175,10 @@ def _only_port(service: str, ports: set[int]) -> int:
 
 
 def _published_address(port: int, bindings: list[Binding], agent_host: str) -> str:
-    """Return the best address at which load balancers reach a published container port."""
+    """Return the best address at which load balancers reach a published container port.
+
+    That is the agent's own address, unless the port is published only on other specific addresses.
+    """
     if not bindings:
         raise _not_published(f"port {port} is not published")
     bound = [binding for binding in bindings if parse_port(binding.host_port)]

@@ -55,7 +55,10 @@ class Redispatch(IntEnum):
 
     EVERY_RETRY = 1
     LAST_RETRY = -1
-    """Or once the server is DOWN. With round robin, HAProxy still moves non-sticky clients at each retry."""
+    """Or once the server is DOWN. With round robin, HAProxy still moves non-sticky clients at each retry.
+
+    With only two servers, ``leastconn`` or `wait_for_server`, they can wait as long as sticky clients.
+    """
 
 
 class Settings(Struct, frozen=True, kw_only=True):

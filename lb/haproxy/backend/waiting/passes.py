@@ -62,6 +62,7 @@ def _request_rules(proxy: Proxy, listener: Listener) -> Iterator[str]:
     yield "# A request will wait if only the backup server is usable. nbsrv is the cheaper test."
     yield f"http-request {script.WILL_WAIT_ACTION} int(1) if {script.NO_USABLE_SERVER}"
     # The rules of a ``listen`` section also apply to the requests that it sends to other backends.
+    # So such a section omits these rules, and its wait counts towards ``timeout server``.
     if not proxy.find("use_backend"):
         yield from _reject_without_script(proxy)
         yield "# At the global maxconn, lb:wait accepts no connection, so it could not even reject a request."
@@ -91,7 +92,10 @@ def _response_rules(proxy: Proxy) -> Iterator[str]:
 
 
 def abort_option(proxy: Proxy) -> Iterator[str]:
-    """Yield the option that ends the wait of a client that has gone, unless the operator has set it."""
+    """Yield the option that ends the wait of a client that has gone, unless the operator has set it.
+
+    A client that closes only the sending half of its connection counts as gone too.
+    """
     if proxy.find("option", "abortonclose") is None:
         yield "option abortonclose"
 
