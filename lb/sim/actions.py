@@ -1,12 +1,31 @@
 """Runs the operator commands of a scenario, such as restarting a server or reloading HAProxy.
 
-`docs/design/simulator.md` lists the commands. A command that takes time is a generator (a `Script`), which
-yields whenever it must wait for some time or for an agent to stop.
+An ``order`` is a command and its arguments. Times are in seconds. The web server begins to listen WARM
+seconds after its agent starts. OTHER is a stopped host, whose former address is reused::
 
-On a container host, one agent advertises several containers, which outlive that agent.
+    restart, kill HOST DOWN WARM          the agent leaves or is killed, and the server stops, for DOWN
+    restart-agent, kill-agent, kill-server HOST DOWN      the same for only that process
+    deploy BACKEND DOWN WARM              a restart of each host, one at a time
+    upgrade BACKEND DOWN                  a restart-agent of each host, one at a time
+    replace HOST DOWN WARM [OTHER]        a restart at another address
+    succeed HOST NEW HOW [OTHER]          HOST leaves, or vanishes if HOW is "kill", and the host NEW starts
+    take-over HOST OTHER NAME LATE        HOST's application moves, and its agent follows LATE later, as NAME
+    port HOST PORT LATE                   the agent advertises PORT, and the server listens there LATE later
+    switch HOST BACKEND DOWN              an application of BACKEND takes over the port
+    reuse HOST DOWN LASTS                 an application without an agent takes over the address
+    fail-database LASTS                   all servers fail their health checks and their requests
+    fail-host HOST RELEASE LASTS          the server behaves like that `Release`
+    error-rate, slow-requests SHARE       that fraction of the requests gets a 500, or takes up to 3 s
+    client-timeout SECONDS                clients give up after that time
+    drain, undrain HOST                   as ``gossip-lb drain`` and ``gossip-lb undrain``
+    reload, restart-haproxy HOST          another program does that to the HAProxy of a load balancer
+    start-container HOST PORT SERVICE     SERVICE is "shop", "admin" or "unlabelled"
+    stop-container HOST PORT
 
-A container is published on a port of its host. The container engine gives a free port to the next container,
-whichever service that container runs.
+A host with containers needs the tags ``role=containers`` and ``outlives=agent``. Its one agent advertises
+several containers. A free port goes to the next container, whichever service that container runs.
+
+A command that takes time is a generator (a `Script`), which yields whenever it must wait.
 """
 
 from collections import defaultdict

@@ -1,6 +1,21 @@
 """Runs the operator commands of a scenario that concern ``gossip deploy``.
 
-`docs/design/simulator.md` lists the commands. `lb.sim.deploy_host` simulates each deploy's process.
+A load balancer takes part if it has the tag ``lb_drain=4``, and its default cookie is then "sticky". Server
+hosts need the tags ``pool`` and ``outlives=agent``. `lb.sim.deploy_host` simulates each deploy's process.
+RELEASE is a `Release`, and the deploy's command runs for TAKES seconds::
+
+    gossip-deploy HOST RELEASE TAKES WARM [check] [soak] [force] [patient] [as=NAME]
+                                     "patient" lengthens ``--drain-timeout``, and NAME is ``--release``
+    rollout HOST,HOST SLOTS RETRIES RELEASE TAKES WARM [flags]
+                                     a runner deploys SLOTS hosts at a time, and ignores failures
+    kill-deploy, stop-deploy, close-output HOST    the oldest deploy gets SIGKILL, SIGTERM or a closed pipe
+    gossip-cancel HOST SERVICE       as ``gossip cancel``
+    gossip-admit HOST OLD            as ``gossip admit --soak 5s --replaces OLD``
+    in-phase PHASE DELAY COMMAND     run COMMAND once, after the next deploy enters PHASE; "@" is its host
+    isolate HOST LASTS               cut HOST off from all other hosts
+    end-when-idle SECONDS            skip to the end of the fault phase after so long without activity
+    expect-reached NAME HOSTS        fail if that release has run on more than HOSTS hosts
+    expect-deploys ended|succeeded   fail unless every deploy has done so
 """
 
 from collections import deque

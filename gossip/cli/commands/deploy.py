@@ -118,7 +118,7 @@ check_option = path_option(
 @click.option(
     "--release",
     metavar="NAME",
-    help="Name of the version that COMMAND installs. Its rollout stops after max_unavailable hosts fail.",
+    help="Name of the release that COMMAND installs. Its rollout stops after max_unavailable hosts fail.",
 )
 @click.option("--force", is_flag=True, help="Deploy even if the release is stopped or the agent cannot join.")
 @check_option

@@ -20,7 +20,8 @@ key and a value, but only these keys can match a request. `route_lookup` searche
 a prefix of ``route:HOST:PATH``: first with the request's host, then with each wildcard that could match it.
 
 The Runtime API's ``show map`` prints the whole file, including its passwords. If a socket with restricted
-rights could send that command (`has_restricted_socket`), `linear_lookup` replaces the map.
+rights could send that command (`has_restricted_socket`), `linear_lookup` replaces the map. Sockets in
+HAProxy's other configuration files are not found.
 
 Custom templates may instead print one ``use_backend`` rule for each `Route`, which HAProxy tries in order.
 """
