@@ -74,8 +74,8 @@ def encode_health(lines: Iterable[HealthLine]) -> bytes:
     for position, line in enumerate(ordered):
         omitted = f"{len(ordered) - position} more; run 'gossip-lb status' on the load balancer"
         last_line = _encode(line.severity, omitted)
-        # The reserve is twice that line, because the next count may have a longer severity.
-        if len(response) + len(_encode(*line)) + 2 * len(last_line) > MAX_RESPONSE_BYTES:
+        # Keep room for the next count. That line is no longer, because no later severity has a longer name.
+        if len(response) + len(_encode(*line)) + len(last_line) > MAX_RESPONSE_BYTES:
             return response + last_line
         response += _encode(*line)
     return response

@@ -1,5 +1,7 @@
 """The response with which a load balancer reports its backends' health to other members."""
 
+from itertools import combinations_with_replacement
+
 from gossip.drain.health_query import (
     MAX_RESPONSE_BYTES,
     HealthLine,
@@ -17,3 +19,12 @@ def test_long_report_keeps_the_worst_line_and_counts_what_it_omits():
     assert len(response) <= MAX_RESPONSE_BYTES
     assert first == (Severity.CRITICAL, "load balancer lb ok all is well has failed")
     assert last.text.startswith(f"{101 - (len(lines) - 1)} more; ")
+
+
+def test_response_uses_up_to_800_bytes_with_any_severities():
+    sizes = {
+        len(encode_health([HealthLine(first, "x" * length), HealthLine(second, "y" * 200)]))
+        for first, second in combinations_with_replacement(Severity, 2)
+        for length in range(700, 800)
+    }
+    assert max(sizes) == 800
