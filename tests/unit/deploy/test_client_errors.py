@@ -1,6 +1,7 @@
 """A soak rejects a release for its 4xx only beyond doubt."""
 
 from random import Random
+from typing import NamedTuple
 
 import pytest
 from hypothesis import given
@@ -81,6 +82,7 @@ def test_only_suspect_4xx_extend_a_soak():
     host.reports[Question.USE] = lambda _: report(host.time, (70, 70))
     admit(host, soak=10)
     assert host.time < 12
+    assert any(line.startswith("soak: ") and "in web were 4xx, against" in line for line in host.lines)
     host.reports[Question.USE] = lambda _: report(host.time)
     with pytest.raises(SoakFailedError, match="were 4xx"):
         admit(host, soak=10)
@@ -125,3 +127,83 @@ def test_less_than_a_hundredth_of_the_good_rollouts_is_rejected(hosts, balancing
 @pytest.mark.parametrize(("own", "is_extended"), [((3, 25), True), ((0, 4), False), ((0, 1000), False)])
 def test_soak_is_not_extended_for_a_few_4xx_or_for_a_pinned_scanner(own, is_extended):
     assert soak_for(10, own, (198, 0)).has_suspect_client_errors() is is_extended
+
+
+class Poll(NamedTuple):
+    """The new responses that one poll sees. At the default share, the release has one peer."""
+
+    served: int = 0
+    errors: int = 0
+    peer_served: int = 0
+    peer_errors: int = 0
+    share: int = 500
+
+
+def soak_after(polls, balancing=PAGES):
+    soak, totals = Soak(), (0, 0, 0, 0)
+    for poll in (Poll(), *polls):
+        totals = [total + step for total, step in zip(totals, poll[:4], strict=True)]
+        soak.add({"lb": report(10, totals[:2], totals[2:], balancing, poll.share)})
+    return soak
+
+
+@pytest.mark.parametrize(
+    ("suspect", "harmless"),
+    [
+        pytest.param(Poll(0, 5, 20), Poll(0, 4, 20), id="five 4xx"),
+        pytest.param(Poll(0, 7, 20, 2), Poll(0, 6, 20, 2), id="more than three times the peer's 4xx"),
+        pytest.param(Poll(0, 7, 80, 8, 200), Poll(0, 6, 80, 8, 200), id="or of one of four peers"),
+        pytest.param(Poll(2, 8, 20), Poll(3, 8, 20), id="80% of the responses"),
+        pytest.param(Poll(0, 10, 5), Poll(0, 11, 5), id="at most twice the peer's traffic"),
+    ],
+)
+def test_each_limit_for_extending_a_soak(suspect, harmless):
+    assert soak_after([suspect]).has_suspect_client_errors()
+    assert not soak_after([harmless]).has_suspect_client_errors()
+
+
+@pytest.mark.parametrize(("polls_with_4xx", "is_suspect"), [(4, True), (3, False)])
+def test_without_a_cookie_four_of_five_polls_must_see_4xx(polls_with_4xx, is_suspect):
+    soak = soak_after([Poll(0, 2, 2)] * polls_with_4xx, REQUESTS)  # the first poll only reads the counters
+    assert soak.has_suspect_client_errors() is is_suspect
+
+
+FAILING, SERVING, ONLY_PEER = Poll(0, 1, 1), Poll(1, 0, 1), Poll(0, 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("rejected", "accepted"),
+    [
+        pytest.param([FAILING] * 20, [FAILING] * 19, id="ten page loads"),
+        pytest.param([FAILING] * 15 + [ONLY_PEER] * 9, [FAILING] * 14 + [ONLY_PEER] * 9, id="15 polls"),
+        pytest.param([FAILING] * 19 + [SERVING], [FAILING] * 18 + [SERVING] * 2, id="95% of the responses"),
+    ],
+)
+def test_each_limit_for_rejecting_a_release(rejected, accepted):
+    assert soak_after(rejected).rejection()
+    assert not soak_after(accepted).rejection()
+
+
+@pytest.mark.parametrize(
+    "poll", [Poll(0, 1, 0), Poll(0, 1, 1, share=1000)], ids=["idle peer", "peer out of rotation"]
+)
+def test_only_the_traffic_of_a_peer_in_rotation_shows_that_pages_are_loaded(poll):
+    soak = soak_after([Poll(0, 0, 40), *[poll] * 30])
+    assert soak.has_suspect_client_errors()
+    assert not soak.rejection()
+
+
+@pytest.mark.parametrize(
+    ("served", "errors", "warns"), [(0, 5, True), (0, 4, False), (300, 100, True), (301, 100, False)]
+)
+def test_warning_needs_five_4xx_and_a_quarter_of_the_responses(served, errors, warns):
+    warnings = soak_after([Poll(served, errors, 1000)], CLIENTS).warnings()
+    assert any("4xx" in each for each in warnings) is warns
+
+
+def test_soak_is_not_extended_once_no_load_balancer_uses_the_server():
+    host = VirtualHost()
+    host.reports[Question.USE] = lambda _: report(host.time)
+    host.at(9, reports={Question.USE: Report(Verdict.NOT_MINE)})
+    admit(host, soak=10)
+    assert host.time < 12

@@ -65,6 +65,16 @@ def test_deploy_names_the_load_balancer(question, report, text):
     assert wait_after_15_seconds(host, turn_timeout=30) == text
 
 
+def test_deploy_names_no_load_balancer_that_agrees_at_once():
+    host, waits = VirtualHost(), []
+    host.note_wait = waits.append
+    host.run(deploy)
+    assert set(waits) == {
+        "run: still waiting for the command to exit",
+        "check: still waiting for web to pass its check (no response from 10.0.0.1:80 yet)",
+    }
+
+
 def test_deploy_names_the_running_release():
     host, seen = VirtualHost(), []
     host.response_times = {80: 9}

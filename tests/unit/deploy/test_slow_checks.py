@@ -28,7 +28,7 @@ def test_slow_page_passes_a_deploy_and_an_undrain(host):
 
 
 def test_slow_service_that_a_failed_command_has_not_touched_returns_to_rotation(host):
-    host.exit_code, host.replaces = 1, set()
+    host.time, host.exit_code, host.replaces = 500, 1, set()
     assert host.run(**CHECK).drained == ()
 
 

@@ -76,3 +76,10 @@ def test_every_request_fits_and_never_forgets_a_known_failure(services, failures
     request = decode(payload, HoldRequest)
     assert request.targets == targets
     assert request.known_failures in (known, None)
+
+
+def test_long_report_drops_gone_load_balancers_before_its_texts():
+    report = Report(Verdict.YES, "r" * 200, warning="w" * 200, gone_balancers=("l" * 63,) * 4)
+    received = decode(encode(report), Report)
+    assert (received.reason, received.warning) == (report.reason, report.warning)
+    assert len(received.gone_balancers) == 2

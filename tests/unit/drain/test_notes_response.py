@@ -17,7 +17,14 @@ def test_a_note_stays_one_line_and_a_long_note_is_left_out():
     assert decode_health(response) == []
 
 
+def test_lines_share_800_bytes():
+    first, second = "x" * 394, "y" * 394  # each makes a line of 400 bytes
+    assert decode_facts(encode_facts([first, second, "z"])) == [first, second]
+    assert decode_facts(encode_facts([first, f"{second}y", "z"])) == [first, "z"]
+
+
 def test_other_lines_are_skipped():
+    assert decode_notes(b"note 80\nfact 81\n") == ([], ["80"])
     assert decode_notes(b"warning web: gets no requests\nport x\n\xff") == ([], [])
 
 

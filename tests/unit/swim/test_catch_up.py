@@ -76,6 +76,22 @@ def test_another_tag_change_does_not_hide_an_outage():
     assert push_pulls(rig) == 1
 
 
+def test_ack_for_an_unknown_ping_does_not_hide_an_outage():
+    rig = balancer()
+    rig.advance(0.35)
+    rig.receive(Ack(pings(rig)[-1].seq + 1000))
+    outage(rig, 0.2)
+    assert push_pulls(rig) == 1
+
+
+def test_outage_that_ends_with_gossip_still_leads_to_a_push_pull():
+    rig = balancer()
+    rig.advance(0.55)
+    rig.receive(alive("n1"), source=address_of("n1"))
+    run_with_acks(rig, 0.2)
+    assert push_pulls(rig) == 1
+
+
 def test_no_ping_is_sent_while_peers_are_heard():
     rig = balancer()
     for _ in range(20):
@@ -110,12 +126,13 @@ def test_time_without_peers_is_not_an_outage():
     assert (len(pings(rig)) > 0, push_pulls(rig)) == (True, 0)
 
 
-def test_pings_slow_down_to_one_a_second():
-    rig, times = balancer(), []
-    while rig.now < 1030:
+@pytest.mark.parametrize("probe_interval", [1.0, 5.0])
+def test_pings_slow_down_to_one_in_a_probe_interval(probe_interval):
+    rig, times = balancer(probe_interval=probe_interval), []
+    while rig.now < 1000 + 30 * probe_interval:
         if rig.fire() == CATCH_UP:
             times.append(rig.now)
-    gaps = [later - earlier for earlier, later in pairwise(times)]
+    gaps = [(later - earlier) / probe_interval for earlier, later in pairwise(times)]
     assert (gaps[0], gaps[-1], max(gaps)) == pytest.approx((0.1, 1.0, 1.0))
 
 
