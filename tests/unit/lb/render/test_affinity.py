@@ -21,6 +21,7 @@ from tests.unit.lb.render.backend_harness import STICKY, WAITS, generated, prote
         (STICKY, {"defaults_lines": ("default-server observe layer7",)}, "-1", "4s", "layer7"),
         (STICKY | WAITS, {}, "-1", "12s", "layer4"),
         (STICKY | WAITS | {"timeout_connect": "3s"}, {}, "-1", "3s", "layer4"),
+        (STICKY | WAITS | {"timeout_connect": "4s"}, {}, "-1", "4s", "layer4"),
         (STICKY | WAITS, {"timeout_connect": "3s"}, "-1", "3s", "layer4"),
         (STICKY | WAITS, {"defaults_lines": ("timeout connect 3s",)}, "-1", "3s", "layer4"),
         (STICKY | WAITS, {"defaults_lines": ("default-server fall 9",)}, "-1", "4s", "none"),
@@ -44,6 +45,11 @@ def test_options_of_a_user_managed_backend(line):
     added = protection(line).lines
     assert "option redispatch -1" in added
     assert "observe none" in added[-1]
+
+
+def test_backend_that_shares_a_cookies_name_still_accepts_the_shared_cookie():
+    rule = b"add-header Cookie SRV_api=%[req.cook(SRV)] if { req.cook(SRV) -m found } !{ req.cook(SRV_api) -m"
+    assert rule in generated({}, **STICKY).content
 
 
 def test_traits_are_read_from_the_configuration():

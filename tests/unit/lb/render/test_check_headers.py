@@ -6,6 +6,7 @@ from lb.haproxy.config.proxy import CheckRequest
 from lb.haproxy.render.backend_settings import HTTPS_HEADER, BackendSettings
 from lb.haproxy.render.check_headers import keep_working_headers
 from lb.haproxy.render.routes import routed_hosts
+from tests.unit.lb.render.backend_harness import generated
 
 OLD, NEW = "shop.example", "admin.example"
 WANTED = BackendSettings(health_check="GET /up", health_check_host=NEW, health_check_https=True)
@@ -50,3 +51,24 @@ def test_headers_that_the_operator_set_are_used_as_written() -> None:
 def test_a_check_without_a_host_gets_none_while_no_server_can_be_asked() -> None:
     kept = keep_working_headers(BackendSettings(), WANTED, CheckRequest("GET", "/up"), {NEW}, lambda _: 0)
     assert (kept.health_check_host, kept.health_check_https) == (None, False)
+
+
+def test_unchanged_headers_stay_while_no_server_passes() -> None:
+    assert keep_working_headers(BackendSettings(), WANTED, WANTED.check_request, {NEW}, lambda _: 0) == WANTED
+
+
+def test_servers_are_asked_with_the_method_and_path_of_the_check() -> None:
+    assert WANTED.check_request == CheckRequest("GET", "/up", (("Host", NEW), ("X-Forwarded-Proto", "https")))
+
+
+@pytest.mark.parametrize(
+    ("headers", "rules"),
+    [
+        ({}, []),
+        ({"health_check_https": True}, ["http-check send hdr X-Forwarded-Proto https"]),
+        ({"health_check_host": OLD}, ["http-check send ver HTTP/1.1 hdr Host shop.example"]),
+    ],
+)
+def test_check_uses_http_1_1_only_with_a_host(headers: dict, rules: list) -> None:
+    lines = generated({"health_check": "/up", **headers}).proxies["api"].effective_lines
+    assert [line.directive for line in lines if line.words[0] == "http-check"] == rules

@@ -111,6 +111,7 @@ def test_idle_connections_must_not_outlive_a_stick_table_that_survives_reloads()
     assert note(with_peers, "option idle-close-on-response").startswith("frontend www: after a reload")
     assert not note(with_peers, "no option idle-close-on-response")
     assert not note(sticky, "option idle-close-on-response")
+    assert not note(with_peers.replace("stick on src", "balance first"), "option idle-close-on-response")
 
 
 def server_advice(*lines: str) -> list[str]:

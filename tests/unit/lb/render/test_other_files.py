@@ -53,6 +53,13 @@ def test_only_servers_are_added_while_the_other_files_are_unknown() -> None:
     assert "retries 3" in rendered(files(is_known=False), f"defaults\n mode http\n{BACKEND}")
 
 
+def test_requests_wait_although_the_other_files_are_unknown() -> None:
+    content, config = f"{BACKEND}    mode http\n".encode(), RenderConfig(wait_for_server="30s")
+    renderer = ManagedBlockRenderer(content, ("nodes",), config, files=files(is_known=False))
+    assert b"server lb:wait " in renderer.render(plan("a"))
+    assert any(note.startswith("backend nodes: only servers are added") for note in advise(renderer))
+
+
 def test_advice_names_the_file_of_each_line() -> None:
     others = files("global\n close-spread-time 3s\ndefaults\n retries 1\n")
     notes = advise(ManagedBlockRenderer(BACKEND.encode(), ("nodes",), RenderConfig(), files=others))

@@ -1,15 +1,18 @@
 """Retry and health check options are added only where the operator has not set them."""
 
+import re
+
 import pytest
 
 from lb.haproxy.backend import tuning
 from lb.haproxy.backend.assemble import format_options
 from lb.haproxy.config.managed_block import extract_managed_lines
 from lb.haproxy.config.parser import server_options
+from lb.haproxy.config.proxy import Proxy
 from lb.haproxy.config.user_config import UserConfig
 from lb.haproxy.render.backend_settings import BackendSettings
 from lb.haproxy.render.render_config import RenderConfig
-from lb.haproxy.render.renderer import Renderer
+from lb.haproxy.render.renderer import Renderer, default_template
 from lb.settings.config import LbConfig
 from tests.support.paths import ROOT
 from tests.unit.lb.render.backend_harness import PLAN, protection
@@ -48,7 +51,19 @@ def test_user_options_in_the_section_or_its_defaults_win(own: str, ours: str) ->
 def test_a_tolerance_that_the_user_has_chosen_is_not_shortened(own: str) -> None:
     for found in (protection(f"default-server {own}"), protection(defaults=f"default-server {own}")):
         assert not any("default-server" in line for line in found.lines)
-        assert found.kept[0].startswith(f"default-server {own} (line ")
+        (kept,) = found.kept
+        assert kept.startswith(f"default-server {own} (line ")
+
+
+def test_name_that_equals_a_timing_option_is_no_tolerance() -> None:
+    assert protection("acl fall path /autumn").lines == protection().lines
+
+
+@pytest.mark.parametrize(
+    "lines", [("option persist", "option redispatch"), ("mode tcp", "retry-on none", "option srvtcpka")]
+)
+def test_line_is_reported_as_kept_only_if_it_replaces_a_default(lines) -> None:
+    assert protection(*lines).kept == ()
 
 
 @pytest.mark.parametrize(
@@ -101,6 +116,37 @@ def test_an_explicit_interval_also_applies_to_servers_that_are_down() -> None:
     ]
     own = RenderConfig(backend={"api": BackendSettings(health_check_interval="9s")})
     assert options_of(own, "inter", "downinter") == ["9s", "9s"]
+
+
+def test_the_operators_fall_counts_checks_at_the_explicit_interval() -> None:
+    config = RenderConfig(health_check_interval="9s", defaults_lines=("default-server fall 2",))
+    assert options_of(config, "fastinter", "downinter") == ["9s", "9s"]
+
+
+def test_tcp_service_ignores_the_tolerance_in_defaults_lines() -> None:
+    service = {"api": BackendSettings(tcp_listen=(":5432",))}
+    config = RenderConfig(backend=service, defaults_lines=("default-server fall 9",))
+    assert options_of(config, "fastinter", "fall") == ["50ms", "5"]
+
+
+def sticky_backend_with_edited_template(pattern: str, replacement: str) -> Proxy:
+    template = re.sub(pattern, replacement, default_template())
+    return UserConfig(Renderer(RenderConfig(sticky_cookie="ID"), template).render(PLAN)).proxy("api")
+
+
+def test_observe_option_that_the_operator_has_edited_in_the_template_stays() -> None:
+    proxy = sticky_backend_with_edited_template("observe layer4", "observe layer7")
+    assert server_options(proxy.default_options)["observe"] == "layer7"
+
+
+def test_keepalive_that_the_operator_has_removed_from_the_template_is_not_added() -> None:
+    proxy = sticky_backend_with_edited_template(r"    (option srvtcpka|srvtcpka-|timeout tunnel).*\n", "")
+    assert not proxy.has_option("srvtcpka")
+
+
+def test_sticky_clients_outlast_a_restart_if_the_template_keeps_only_fastinter_and_fall() -> None:
+    proxy = sticky_backend_with_edited_template("inter .* (fastinter 50ms) .* (fall 5) .*", r"\1 \2")
+    assert server_options(proxy.default_options)["fastinter"] == "800ms"
 
 
 def test_the_operators_observe_option_still_marks_a_server_down() -> None:
@@ -228,6 +274,7 @@ def test_first_checks_are_hastened_unless_the_operator_has_set_their_spread(line
         (["cookie ID insert"], True),
         (["balance source"], True),
         (["balance source", "hash-type consistent"], False),
+        (["balance source", "hash-type map-based"], True),
         (["stick on src"], False),
         (["use-server a if { path /admin }"], False),
         (["stick on src", "retry-on conn-failure"], False),
@@ -239,11 +286,19 @@ def test_old_worker_reroutes_after_a_crash_unless_a_retry_keeps_more_clients_in_
     assert ("-m str balancing crash" in " ".join(protection(*lines).lines)) == is_rerouted
 
 
+def test_old_worker_renews_no_cookie_after_a_crash_that_it_leaves_to_a_retry() -> None:
+    *_, renewal = protection("cookie ID insert indirect", "stick on src").rules
+    assert renewal.startswith("http-request add-header Cookie")
+    assert "crash" not in renewal
+
+
 @pytest.mark.parametrize(
     ("lines", "is_added"),
     [
         (["cookie ID insert indirect"], True),
         (["cookie ID insert"], False),
+        (["cookie ID prefix indirect"], False),
+        (["cookie a),b insert indirect"], False),
         (["cookie ID insert indirect", "use_backend other if TRUE"], False),
     ],
 )
@@ -254,3 +309,9 @@ def test_old_worker_adds_no_cookie_that_an_application_would_see(lines, is_added
 def test_cookie_name_that_would_end_an_expression_stays_out_of_the_rule() -> None:
     assert "req.cook(ID)" in " ".join(protection("cookie ID insert").lines)
     assert "req.cook" not in " ".join(protection("cookie a),b insert").lines)
+
+
+def test_cookie_line_has_no_effect_in_tcp_mode() -> None:
+    found = protection("mode tcp", "cookie ID insert indirect")
+    assert "req.cook" not in " ".join((*found.rules, *found.lines))
+    assert not found.has_cookie

@@ -20,6 +20,7 @@ from lb.policy.plan import Backend, Plan, PlanConfig
 from tests.unit.lb.render.sample_configs import ORDINARY, plan
 
 WAITING = RenderConfig(wait_for_server="30s")
+CHEAP_REJECTION = "return status 503 default-errorfiles if { var(txn.lb_will_wait)"
 
 
 def generated(config: RenderConfig) -> bytes:
@@ -53,7 +54,9 @@ def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> Man
         {"frontend": "use_backend spare if { connslots(nodes) eq 0 }"},
         {"defaults": "option allbackups"},
         {"defaults": "http-request add-header A b"},
+        {"defaults": "http-response add-header A b"},
         {"backend": "server sorry 10.0.0.9:80 backup"},
+        {"backend": "server-template sorry 2 sorry.internal:80 backup"},
         {"backend": "default-server ssl crt /client.pem"},
         {"backend": "default-server track other/a"},
         {"backend": "redirect scheme https unless { ssl_fc }"},
@@ -66,6 +69,11 @@ def with_lines(backend: str = "", defaults: str = "", frontend: str = "") -> Man
         {
             "backend": "http-request track-sc2 src",
             "frontend": "http-request track-sc0 src\n http-request track-sc1 dst",
+        },
+        {
+            "frontend": "http-request track-sc2 src",
+            "backend": "http-request track-sc0 src\n http-request track-sc1 dst\n"
+            "http-response set-header A %ID",
         },
     ],
     ids=str,
@@ -88,6 +96,8 @@ def test_line_that_the_listener_would_change_keeps_a_single_rule_and_is_named(li
         {"frontend": "monitor fail if { nbsrv(other) lt 1 }"},
         {"defaults": "option allbackups", "backend": "no option allbackups"},
         {"backend": "http-response set-header A %[var(txn.a)]"},
+        {"backend": "http-request set-header A backup"},
+        {"backend": "server own 10.0.0.9:80 check"},
     ],
     ids=str,
 )
@@ -110,6 +120,10 @@ def test_other_lines_leave_the_listener_in_place(lines):
         ("default-server on-marked-down shutdown-sessions", "mark-down"),
         ("timeout server 0", "set-timeout"),
         ("use_backend other", "set-timeout"),
+        ("http-request disable-l7-retry", "disable-l7-retry if { var(txn.lb_will_wait)"),
+        ("http-request deny if { path /admin }", CHEAP_REJECTION),
+        ("http-request deny unless lb.password", CHEAP_REJECTION),
+        ("http-request auth realm shop unless { http_auth(users) }", CHEAP_REJECTION),
     ],
 )
 def test_choice_of_the_operator_is_not_overridden(line, added):
@@ -137,6 +151,9 @@ def test_backend_that_turns_abortonclose_off_does_not_get_that_option():
         ("cookie A insert preserve", "add-header Cookie A="),
         ("cookie A prefix", "replace-header Cookie"),
         ("retry-on 503", "set-status 599"),
+        ("retry-on all-retryable-errors", "set-status 599"),
+        ("http-request disable-l7-retry if TRUE", "disable-l7-retry if { so_name -m str -- nodes }\n"),
+        ("http-request disable-l7-retry if TRUE", "# Only the first pass retries"),
         ("http-response set-header A b", "http-response allow if { fe_name -m str lb:wait }"),
         ("http-response set-header A %s", "http-response allow if { srv_name -m str lb:wait }"),
     ],
@@ -144,6 +161,56 @@ def test_backend_that_turns_abortonclose_off_does_not_get_that_option():
 def test_line_that_would_act_twice_gets_a_rule(line, rule):
     assert rule.encode() not in with_lines().render(plan("a"))
     assert rule.encode() in with_lines(line).render(plan("a"))
+
+
+@pytest.mark.parametrize(
+    ("line", "option", "rule"),
+    [
+        ("option forwardfor", "if-none", b"remove_last_header"),
+        ("cookie A insert", "preserve", b"remove_last_cookie"),
+    ],
+)
+def test_header_is_not_removed_if_haproxy_may_not_have_added_it(line, option, rule):
+    assert rule in with_lines(line).render(plan("a"))
+    assert rule not in with_lines(f"{line} {option}").render(plan("a"))
+
+
+def test_site_with_a_password_still_rejects_without_the_script():
+    table = BackendSettings(basic_auth=("user:password",), wait_for_server="30s")
+    content = generated(RenderConfig(backend={"web": table})).decode()
+    assert "http-request auth realm web" in content
+    assert CHEAP_REJECTION in content
+
+
+def test_stick_counter_of_a_frontend_is_not_used():
+    assert b"track-sc1 req." in with_lines(frontend="http-request track-sc2 src").render(plan("a"))
+
+
+@pytest.mark.parametrize(
+    ("section", "limits"),
+    [
+        ("frontend f\n maxconn 9\n default_backend nodes", "/site=50/f=9"),
+        ("listen f\n maxconn 9\n use_backend nodes if TRUE", "/site=50/f=9"),
+        ("frontend f\n maxconn 9\n use_backend %[req.hdr(host)]", "/site=50/f=9"),
+        ("frontend f\n maxconn 9\n default_backend other\n log-format %ci", "/site=50"),
+        ('frontend f\n maxconn "$LIMIT"\n default_backend nodes', "/site=50"),
+    ],
+)
+def test_script_gets_the_maxconn_of_each_frontend_that_can_reach_the_backend(section, limits):
+    content = with_lines(f"\n{section}", defaults="maxconn 50").render(plan("a"))
+    assert f"set-var(txn.lb_frontends) str({limits})" in content.decode()
+
+
+def test_listen_section_is_its_own_frontend_and_may_name_the_server_in_a_response():
+    text = b"listen nodes\n mode http\n bind :80\n maxconn 9\n http-response set-header A %s\n"
+    content = ManagedBlockRenderer(text, ("nodes",), WAITING).render(plan("a"))
+    assert b"listen lb:wait" in content
+    assert b"set-var(txn.lb_frontends) str(/nodes=9)" in content
+
+
+def test_listener_is_between_global_and_the_defaults_that_it_must_not_inherit():
+    headers = [section.header.directive for section in parse_config(generated(WAITING)).sections]
+    assert headers[:3] == ["global", "listen lb:wait", "defaults"]
 
 
 def test_defaults_keep_the_operators_choice_of_abortonclose():
@@ -188,6 +255,7 @@ def test_check_timing_of_the_operator_is_named():
         ("listen other", False),
         ("backend other\n  option abortonclose", True),
         ("listen other\n  default_backend nodes", True),
+        ("listen other\n  use_backend nodes if TRUE", True),
     ],
 )
 def test_section_that_does_not_wait_does_not_inherit_abortonclose(section, aborts):
@@ -198,8 +266,10 @@ def test_section_that_does_not_wait_does_not_inherit_abortonclose(section, abort
 
 def test_generated_backend_that_does_not_wait_does_not_inherit_abortonclose():
     config = RenderConfig(backend={"web": BackendSettings(wait_for_server="30s")})
-    proxies = parse_config(Renderer(config).render(empty_plan("api", "web"))).proxies
+    renderer, both = Renderer(config), empty_plan("api", "web")
+    proxies = parse_config(renderer.render(both)).proxies
     assert [name for name in ("api", "web") if proxies[name].has_option("abortonclose")] == ["web"]
+    assert not list(waiting_notes(renderer, both))
 
 
 def test_only_managed_backend_keeps_its_servers_when_it_is_renamed():
@@ -212,6 +282,23 @@ def test_queues_of_the_listener_cannot_hold_all_connections(count):
     renderer = Renderer(RenderConfig(wait_for_server="30s", global_lines=("maxconn 100",)))
     content = renderer.render(empty_plan(*"abcdefgh"[: count - 1], "web"))
     assert 25 <= sum(map(int, re.findall(rb"backlog (\d+)", content))) <= 75
+
+
+@pytest.mark.parametrize(
+    ("line", "backlog"),
+    [
+        ("maxconn 100", 25),
+        ("maxconn 3", 1),
+        ("maxconn 0", 1000),
+        ('maxconn "$LIMIT"', 1000),
+        ("nbthread 4", 1000),
+    ],
+)
+def test_backlog_of_the_only_backend_that_waits_is_a_quarter_of_a_known_maxconn(line, backlog):
+    text = f"global\n {line}\ndefaults\n mode http\nbackend nodes\nbackend other\n"
+    config = RenderConfig(backend={"nodes": BackendSettings(wait_for_server="30s")})
+    content = ManagedBlockRenderer(text.encode(), ("nodes", "other"), config).render(plan("a"))
+    assert re.findall(r"backlog (\d+)", content.decode()) == [str(backlog)]
 
 
 def test_sticky_cookie_cannot_name_the_backup_server():
@@ -309,12 +396,22 @@ def test_backup_server_cancels_inherited_tls_and_checks_but_keeps_http2():
     content = with_lines("default-server ssl check agent-check proto h2").render(plan("a"))
     (server,) = re.findall(r"server lb:wait .*", content.decode())
     assert " no-agent-check no-check no-ssl " in server
-    assert server.endswith(" proto h2")
+    assert server.endswith(" unique-id proto h2")
 
 
-@pytest.mark.parametrize(("alpn", "uses_h2"), [("h2,http/1.1", True), ("http/1.1", False)])
-def test_request_waits_over_http2_if_the_servers_may_speak_grpc(alpn: str, uses_h2: bool) -> None:
-    content = with_lines(f"default-server ssl verify none alpn {alpn}").render(plan("a"))
+@pytest.mark.parametrize(
+    ("line", "uses_h2"),
+    [
+        ("default-server ssl verify none alpn h2,http/1.1", True),
+        ("default-server ssl verify none alpn http/1.1", False),
+        ("default-server ssl verify none npn h2", True),
+        ("server own 10.0.0.9:80 proto h2", True),
+        ("server own 10.0.0.9:80 cookie h2", False),
+        ("http-check connect ssl alpn h2", False),
+    ],
+)
+def test_request_waits_over_http2_if_the_servers_may_speak_grpc(line: str, uses_h2: bool) -> None:
+    content = with_lines(line).render(plan("a"))
     assert (b"ws h1 proto h2" in content) == uses_h2
 
 
