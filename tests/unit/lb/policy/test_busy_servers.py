@@ -139,3 +139,8 @@ def test_timeouts_alone_never_empty_a_backend(a, b, seconds, waits):
     samples = [in_http_mode(HEALTHY, HEALTHY), *[in_http_mode(STATES[a], STATES[b])] * seconds]
     kept = kept_after(*samples, waits=["web"] if waits else ())
     assert kept == [name for name, state in ((A, a), (B, b)) if state in kept_states]
+
+
+def test_a_hung_server_is_not_kept_next_to_a_good_one_although_requests_queue_on_both():
+    samples = ({**counted(SLOW, waiting, 1), B: counted(HEALTHY, waiting, 1)[A]} for waiting in (5, 6, 7))
+    assert kept_after(in_http_mode(HEALTHY, HEALTHY), *samples) == []

@@ -285,6 +285,7 @@ def test_recent_errors_of_a_server_end_with_its_maintenance():
 def test_removed_servers_and_backends_are_forgotten():
     rates = observed(view(0, ZERO), view(1, (5, 5, 0)), WorkerView(WorkerIdentity(1, 0), 2))
     assert rates.total(A) == rates.recent("web", 2) == Responses()
+    assert not rates.has_sent_5xx(A, 2)
 
 
 @pytest.mark.parametrize(
@@ -314,9 +315,9 @@ def test_a_pending_retry_outlasts_a_reload_and_is_forgotten_with_its_server():
     assert pending == [False, True, True, False]
 
 
-@pytest.mark.parametrize(("lost", "failing"), [(3, {A, B}), (2, set())])
-def test_server_that_gets_only_the_retries_of_failed_requests_is_failing_too(lost, failing):
-    retried = server(0, started=6, redispatched=6, faults=6)
+@pytest.mark.parametrize(("lost", "retries", "failing"), [(3, 3, {A, B}), (3, 2, {A}), (2, 6, set())])
+def test_server_that_gets_only_the_retries_of_failed_requests_is_failing_too(lost, retries, failing):
+    retried = server(0, started=retries, redispatched=retries, faults=retries)
     last = view(1, (0, 0, lost))
     rates = observed(view(0, ZERO), replace(last, servers={**last.servers, B: retried}))
     assert rates.failing((A, B), 1) == failing
@@ -358,3 +359,43 @@ def test_closed_connection_is_no_5xx_of_the_backend(counters, expected):
 def test_responses_without_another_class_are_2xx():
     assert Responses(10, 1, client_errors=2, redirects=3).by_class == {"2xx": 4, "3xx": 3, "4xx": 2, "5xx": 1}
     assert Responses(1, 1, client_errors=1).by_class["2xx"] == 0
+
+
+def test_denied_requests_are_counted_for_their_backend():
+    rates = observed(view(0, ZERO), replace(view(1, ZERO), backends={"web": BackendView(5, denied=2)}))
+    assert rates.total("web").denied == 2
+
+
+@pytest.mark.parametrize(("now", "span"), [(100, 15), (114.5, 15.6)])
+def test_responses_after_an_idle_time_are_not_spread_over_that_time(now, span):
+    assert observed(view(0, ZERO), view(100, (5, 0, 0))).span(A, now) == pytest.approx(span)
+
+
+@pytest.mark.parametrize(("steps", "expected"), [([], False), ([BEGIN, UPGRADE, BEGIN], True)])
+def test_queued_request_is_no_stream_and_hides_no_websocket(steps, expected):
+    worker = Worker()
+    worker.poll(*steps)
+    queueing = replace(server(0, requests=2 if expected else 1), queued=1)
+    assert worker.rates.has_streams(A, queueing) is expected
+
+
+@pytest.mark.parametrize("queued", [0, 3])
+def test_open_requests_that_the_counters_do_not_explain_are_not_timed(queued):
+    busy = replace(server(0, requests=3, started=1), queued=queued, response_time=0.1)
+    assert observed(view(0, ZERO), replace(view(1, ZERO), servers={A: busy})).total(A).timed == 0
+
+
+def test_count_of_closed_connections_that_was_too_high_for_a_moment_hides_no_later_error():
+    rates = observed(view(0, ZERO), view(1, (0, 0, 4), ZERO), view(2, ZERO), view(3, (0, 0, 4)))
+    assert rates.total("web") == Responses(4, 4)
+
+
+def test_count_of_websockets_that_was_too_high_for_a_moment_makes_no_later_reset_an_error():
+    opened = server(1, requests=1, started=1, informational=1)
+    reset = server(1, started=1, informational=1, faults=1, server_aborts=1)
+    polls = (server(0), 0), (server(0), 1), (opened, 0), (reset, 1)
+    views = (
+        WorkerView(WorkerIdentity(1, 0), at, {A: each}, {"web": BackendView(tunnels=tunnels)})
+        for at, (each, tunnels) in enumerate(polls)
+    )
+    assert observed(*views).total(A) == Responses(1)

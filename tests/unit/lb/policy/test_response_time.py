@@ -7,8 +7,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lb.policy.error_rate import ErrorRates
-from lb.policy.response_time import estimate
-from lb.policy.view import AttemptCounters, ServerName, ServerView, Traffic, WorkerIdentity, WorkerView
+from lb.policy.response_time import estimate, time_between
+from lb.policy.view import (
+    AttemptCounters,
+    Responses,
+    ServerName,
+    ServerView,
+    Traffic,
+    WorkerIdentity,
+    WorkerView,
+)
 
 A = ServerName("web", "a")
 
@@ -117,3 +125,33 @@ def test_span_covers_the_whole_first_bucket(idle, span):
     server = Server()
     server.serve(10, 50, seconds=30)
     assert server.rates.span(A, server.now + 0.9 + idle) == pytest.approx(span)
+
+
+@pytest.mark.parametrize(
+    ("recent", "average", "shown", "is_upper_bound"),
+    [
+        pytest.param(0.6, 0.55, 0.6, False, id="precise to a fifth"),
+        pytest.param(0.4, 0.35, 0.35, False, id="the average agrees"),
+        pytest.param(0.4, 0.25, 0.4, False, id="the average is too low"),
+        pytest.param(0.4, 2, 0.5, True, id="the average is too high"),
+        pytest.param(-0.05, 2, 0.1, True, id="rounding has made the time negative"),
+    ],
+)
+def test_what_is_shown_if_the_recent_time_is_known_to_a_tenth_of_a_second(
+    recent, average, shown, is_upper_bound
+):
+    server = ServerView(Traffic.ACTIVE, responses=1000, response_time=average)
+    assert estimate(Responses(timed=10, seconds=10 * recent), server) == (
+        pytest.approx(shown),
+        is_upper_bound,
+    )
+
+
+def test_server_whose_time_is_no_longer_measured_has_no_time():
+    assert estimate(Responses(timed=10, seconds=1), ServerView(Traffic.ACTIVE)) is None
+
+
+def test_first_poll_with_more_responses_than_the_window_gives_the_average():
+    before = ServerView(Traffic.ACTIVE, responses=0)
+    count, seconds = time_between(before, ServerView(Traffic.ACTIVE, responses=3000, response_time=0.2), 3000)
+    assert seconds / count == pytest.approx(0.2, rel=0.01)

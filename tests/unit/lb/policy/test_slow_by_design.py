@@ -186,3 +186,22 @@ def test_long_polls_that_begin_again_are_compared_with_the_latest_response_time(
     queue.poll(12, 10, 0.4)
     queue.poll(12.2, 10, 0.4)
     assert queue.poll(14, 10, 0.4) == 0
+
+
+def test_reload_that_ends_at_the_same_count_of_responses_overtakes_nothing():
+    queue = OneQueue(7)
+    queue.responses -= 1
+    assert queue.poll(10, 30, 0.1) == queue.served_excess == 10
+
+
+def test_average_of_the_first_1024_responses_is_their_plain_mean():
+    queue = OneQueue(7)
+    queue.responses = 1023
+    assert queue.poll(10, 30, 0.5) == 0
+
+
+def test_usual_delay_is_not_confirmed_as_an_excess():
+    queue = Queue(0.0)
+    for now, responses in (0, 0), (2, 0), (2, 1), (3, 1):
+        queue.update(UP, 30, Attempts(responses), now)
+    assert queue.confirmed_excess == pytest.approx(3 - 1.3 * 2)

@@ -20,7 +20,7 @@ class Site(Balancer):
         self.servers.to_probe(self.views, self.decisions.plan, {}, Membership.of(self.rig.node))
         self.connections, self.may_close, self.status, self.heard_ago = 3, True, "failed", 0
         self.is_silent, self.is_paused, self.kept_as = True, False, None
-        self.view, self.connect_timeout = DOWN, 4
+        self.view, self.connect_timeout, self.other_notes = DOWN, 4, ()
 
     def run(self, seconds, **changes):
         """Return the seconds at which connections were closed."""
@@ -28,7 +28,9 @@ class Site(Balancer):
         self.views[ServerName("web", "a")] = replace(self.view, requests=self.connections)
         decisions = self.decisions.snapshot
         if self.kept_as:
-            decisions = replace(decisions, notes=(Note("a", Topic.HELD, self.kept_as, "web"),))
+            decisions = replace(
+                decisions, notes=(Note("a", Topic.HELD, self.kept_as, "web"), *self.other_notes)
+            )
         else:
             decisions = replace(decisions, plan=decisions.plan.emptied())
         return [second for second in range(seconds) if self._step(decisions)]
@@ -62,6 +64,7 @@ def test_connections_are_closed_once_after_the_keepalive(kept_as):
         {"is_silent": False},
         {"view": UP},
         {"kept_as": WaitReason.MINORITY},
+        {"other_notes": [Note("b", Topic.HELD, WaitReason.LAST, "web")], "kept_as": WaitReason.MINORITY},
     ],
     ids=lambda change: str(change)[:30],
 )
@@ -106,3 +109,13 @@ def test_requests_that_are_still_connecting_get_their_timeout(connect_timeout, c
 
 def test_a_last_server_in_rotation_waits_for_no_connecting_request():
     assert Site().run(30, view=TIMED_OUT, kept_as=WaitReason.LAST, connect_timeout=30) == [21]
+
+
+def test_four_probe_intervals_without_a_message_are_no_isolation():
+    assert Site().run(30, heard_ago=4) == [21]
+
+
+def test_an_operators_server_that_takes_the_name_of_a_deleted_server_keeps_its_connections():
+    site = Site()
+    site.servers.to_probe({}, site.decisions.plan.emptied(), {}, Membership.of(site.rig.node))
+    assert site.run(30) == []

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lb.policy.view import Check, CheckState, ServerName, ServerView, Traffic
+from lb.policy.view import Check, CheckState, Responses, ServerName, ServerView, Traffic
 
 
 def test_each_traffic_state_is_usable_down_drained_or_without_weight():
@@ -47,3 +47,9 @@ def test_server_name_is_printed_as_in_haproxy():
 def test_only_a_refused_or_unreachable_check_cannot_connect():
     states = {state for state in CheckState if Check(state).cannot_connect}
     assert states == {CheckState.REFUSED, CheckState.UNREACHABLE}
+
+
+def test_responses_are_added_and_subtracted_field_by_field():
+    fields = range(1, len(Responses.__struct_fields__) + 1)
+    once, twice, thrice = (Responses(*(factor * each for each in fields)) for factor in (1, 2, 3))
+    assert (once + twice, thrice - once) == (thrice, twice)
