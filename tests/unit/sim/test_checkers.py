@@ -3,12 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from gossip.serf.config import SerfConfig
 from gossip.serf.effects import MemberSuspected, MemberUpdated, UserEventReceived
 from gossip.serf.members import MemberStatus
 from gossip.sim.cluster import Cluster
 from gossip.sim.host import PauseMode
-from gossip.sim.invariants.checkers import all_checkers
+from gossip.sim.invariants.checkers import PacketRateChecker, all_checkers
 from gossip.sim.scenario import Scenario
+from gossip.swim.config import SwimConfig
 from gossip.swim.member import Member
 from gossip.swim.suspicion import Suspicion
 from gossip.wire.address import pack_address
@@ -229,6 +231,23 @@ def test_detects_broadcast_storm():
     cluster.hosts["n0"].packets_sent += 1000
     with breaks("no broadcast storms: n0 sent 10.. packets in a second"):
         tick(cluster)
+
+
+@pytest.mark.parametrize(
+    ("swim", "role", "allowed"),
+    [
+        (SwimConfig.lan(), "web", 58),
+        (SwimConfig.lan(), "lb", 58 + 18),
+        (SwimConfig.wan(), "lb", 52 + 10),
+        (replace(SwimConfig.lan(), catch_up=False), "lb", 58),
+    ],
+)
+def test_only_a_load_balancer_may_send_extra_packets_to_catch_up(swim, role, allowed):
+    cluster = Cluster(1, SerfConfig(swim=swim))
+    cluster.boot(host := cluster.add("n0", tags={"role": role}))
+    host.packets_sent = 1000
+    with breaks(f"1000 packets in a second, {allowed} allowed"):
+        PacketRateChecker(cluster).ticked(1.0)
 
 
 def test_suspicion_event_also_triggers_the_incarnation_check():

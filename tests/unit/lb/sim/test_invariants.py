@@ -101,6 +101,7 @@ def test_readded_server_gets_time_to_take_over_from_a_killed_server():
     available.update(10.6)
     assert not was_avoidable(request, "503: no server", available)
     request.since = 15.0
+    request.addresses = [("10.0.0.2", 80)]  # a failed attempt is no excuse
     available.update(15.0)
     assert was_avoidable(request, "503: no server", available)
 

@@ -137,7 +137,9 @@ def test_a_deploy_on_the_only_host_fails_no_request():
 
 def test_a_restart_of_haproxy_and_the_end_of_the_wait_fail_the_waiting_requests():
     def failed(*orders):
-        return balancer_after(site(order(0, "kill n1 5 0"), *orders)).clients.undelivered
+        clients = balancer_after(site(order(0, "kill n1 5 0"), *orders)).clients
+        assert clients.failed >= clients.undelivered
+        return clients.undelivered
 
     assert failed() == 0
     assert failed(order(4, "restart-haproxy n0")) > 20
