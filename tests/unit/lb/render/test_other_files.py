@@ -57,6 +57,7 @@ def test_requests_wait_although_the_other_files_are_unknown() -> None:
     content, config = f"{BACKEND}    mode http\n".encode(), RenderConfig(wait_for_server="30s")
     renderer = ManagedBlockRenderer(content, ("nodes",), config, files=files(is_known=False))
     assert b"server lb:wait " in renderer.render(plan("a"))
+    assert b"disable-l7-retry unless" not in renderer.render(plan("a"))
     assert any(note.startswith("backend nodes: only servers are added") for note in advise(renderer))
 
 

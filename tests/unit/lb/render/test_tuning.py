@@ -55,8 +55,8 @@ def test_a_tolerance_that_the_user_has_chosen_is_not_shortened(own: str) -> None
         assert kept.startswith(f"default-server {own} (line ")
 
 
-def test_name_that_equals_a_timing_option_is_no_tolerance() -> None:
-    assert protection("acl fall path /autumn").lines == protection().lines
+def test_word_that_equals_a_timing_option_is_no_tolerance() -> None:
+    assert protection("description the fall sale").lines == protection().lines
 
 
 @pytest.mark.parametrize(

@@ -133,7 +133,7 @@ def test_choice_of_the_operator_is_not_overridden(line, added):
 
 def test_backend_that_turns_abortonclose_off_does_not_get_that_option():
     def count_options(renderer):
-        return renderer.render(plan("a")).splitlines().count(b"    option abortonclose")
+        return len(re.findall(rb"(?m)^ *option abortonclose$", renderer.render(plan("a"))))
 
     assert count_options(with_lines("no option abortonclose")) == count_options(with_lines()) - 1
 
