@@ -258,6 +258,7 @@ def test_the_help_lists_all_commands(capsys):
         (["force-leave", "a", "b"], "gossip force-leave: got unexpected extra argument"),
         (["tags"], "gossip tags: nothing to change: give --set or --delete"),
         (["tags", "-set", "a"], "gossip tags: invalid tag 'a'"),
+        (["ready", "--check=health"], "gossip ready: invalid value for '--check': 'health': write a path"),
         (["completion", "tcsh"], "gossip completion: invalid value for"),
         (["members\x1b[2J\n"], "gossip: no such command"),
         (["agent", "-retry-max=x"], "gossip agent: --retry-max: expected a whole number, got 'x'"),
@@ -332,6 +333,13 @@ def test_what_the_agent_refuses_is_one_line_and_exit_code_1(words, doing, capsys
         assert run([*words, f"-rpc-addr={address}"]) == 1
     out, err = capsys.readouterr()
     assert (out, err) == ("", f"Error {doing}: 1 error occurred: * no\\x1b[2J\n")
+
+
+@pytest.mark.parametrize(("command", "error"), [("members", "Unsupported command"), ("doctor", "too busy")])
+def test_agents_error_is_shown_unless_it_means_that_the_agent_is_too_old(command, error, capsys):
+    with scripted_agent(refusing(error)) as address:
+        assert run([command, f"-rpc-addr={address}"]) == 1
+    assert capsys.readouterr().err.endswith(f": {error}\n")
 
 
 def test_missing_token_is_reported(capsys):

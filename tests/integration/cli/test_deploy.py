@@ -4,6 +4,7 @@ The agent runs in this process, and its load balancer gives one verdict to every
 deploy are tested in tests/unit/deploy.
 """
 
+import re
 import signal
 import subprocess
 import sys
@@ -33,7 +34,9 @@ async def site(verdict=Verdict.YES, services=("web",)):
         running("host", f"{block}.1", tags=tags) as host,
         running("lb", f"{block}.2", tags={TAG: VERSION}) as lb,
     ):
-        made = SimpleNamespace(host=host, asked=[], is_unchanged=lambda: host.members()[0].tags == tags)
+        made = SimpleNamespace(
+            host=host, listener=listener, asked=[], is_unchanged=lambda: host.members()[0].tags == tags
+        )
 
         def respond(query):
             made.asked.append(query)
@@ -128,6 +131,35 @@ async def test_a_command_that_has_started_can_still_write_when_the_output_is_clo
         await close_output(process)
         (tmp_path / "closed").touch()
         assert (await process.wait(), made.is_unchanged()) == (0, True)
+
+
+PAGES = {
+    b"/": b"200 OK\r\n\r\n<script src=/a.js></script>",
+    b"/moved": b"302 Found\r\nLocation: /elsewhere\r\n\r\n",
+}
+
+
+async def serve_pages(stream):
+    async with stream:
+        if request := await stream.receive_some():
+            await stream.send_all(b"HTTP/1.1 " + PAGES.get(request.split()[1], b"404 X\r\n\r\n"))
+
+
+@pytest.mark.trio
+async def test_ready_shows_its_warning_and_a_remembered_success_does_not_cover_the_assets(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    async with site() as made, trio.open_nursery() as nursery:
+        await nursery.start(trio.serve_listeners, serve_pages, [made.listener])
+        flags = ["--remember", "--check=/", "--check=/moved", f"--rpc-addr={made.host.rpc_address}"]
+        command = [sys.executable, "-m", "gossip", "ready", *flags]
+        first = await trio.run_process(command, capture_stderr=True)
+        second = await trio.run_process([*command, "--check-assets"], check=False, capture_stderr=True)
+        nursery.cancel_scope.cancel()
+    assert re.search(b"warning: .* proves little", first.stderr)
+    assert second.returncode == 1
+    assert b"needs /a.js, which returns 404" in second.stderr
 
 
 class SecureSite(BaseHTTPRequestHandler):

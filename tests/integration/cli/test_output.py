@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gossip.cli.output import columns, show_json, show_table, wants_table
+from gossip.cli.output import columns, field, show_json, show_table, wants_table
 from gossip.text.escape import one_line, printable
 
 ANY_TEXT = st.text(alphabet=st.characters())  # surrogates too
@@ -119,6 +119,12 @@ def test_a_hostile_name_cannot_reach_the_terminal(monkeypatch):
     text = "".join(written)
     assert "\x1b" not in text
     assert "\\x1b[2J[red]x[/red]\\n\\xff" in text
+
+
+def test_tab_in_a_name_is_escaped_for_a_terminal_but_not_for_a_script(monkeypatch):
+    assert field("a\tb\n") == "a\tb\\n"
+    with terminal(monkeypatch):
+        assert field("a\tb\n") == "a\\tb\\n"
 
 
 def test_without_rich_a_terminal_gets_columns(monkeypatch):

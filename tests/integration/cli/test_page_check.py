@@ -1,10 +1,12 @@
 """``--check`` follows redirects, and ``--check-assets`` loads a page's files, from one server."""
 
 import gzip
+import itertools
 import re
 from contextlib import ExitStack, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
 from threading import Event, Thread
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -252,6 +254,8 @@ ENCODED_PAGES = {
     "header": page(SCRIPT.encode("latin-1"), charset="charset=ISO-8859-1"),
     "meta": page(f'<meta charset="latin1">{SCRIPT}'.encode("latin-1")),
     "mark": page(SCRIPT.encode("utf-16")),
+    "mark against header": page(SCRIPT.encode("utf-8-sig"), charset="charset=ISO-8859-1"),
+    "identity": page(SCRIPT, "Content-Encoding: identity"),
     "unknown charset": page(SCRIPT, charset="charset=hex"),
     "false UTF-16": page(f'<meta charset="UTF-16">{SCRIPT}'),
     "no content type": response(200, body=f"\n{SCRIPT}".encode()),
@@ -263,6 +267,11 @@ ENCODED_PAGES = {
 @pytest.mark.parametrize("encoding", ENCODED_PAGES)
 def test_assets_are_found_in_any_encoding(check, encoding):
     assert check({"/": ENCODED_PAGES[encoding]}).problem.endswith(f"/%C3%A9.js, which returns 404{HOST_NOTE}")
+
+
+def test_page_of_exactly_2_mib_is_read_to_its_end():
+    chunks = [page(b" " * 2097152, "Content-Length: 2097152")]
+    assert parse_response(200, chunks, wants_html=True).is_complete
 
 
 def test_page_above_a_limit_passes_with_a_warning(check):
@@ -320,6 +329,11 @@ def test_page_above_a_limit_passes_with_a_warning(check):
 )
 def test_assets_are_what_a_browser_requests_from_the_host(html, paths):
     assert [each.request.path for each in find_links(PAGE_REQUEST, html)[0]] == paths
+
+
+def test_asset_with_the_scheme_of_its_page_is_requested_with_the_same_headers():
+    ([link], _) = find_links(PAGE_REQUEST, SCRIPT)
+    assert link.request.headers == PAGE_REQUEST.headers
 
 
 @given(
@@ -430,6 +444,15 @@ def test_file_that_hangs_is_named_and_is_no_fault_that_a_release_could_excuse(mo
                 result = probe(server.server_address, "/", {}, scope=ASSETS)
                 assert result.problem.endswith("needs /a, which gets no response")
     assert (result.has_timed_out, result.page) == (True, None)
+
+
+def test_page_whose_responses_are_too_slow_in_total_times_out(load, monkeypatch):
+    clock = SimpleNamespace(monotonic=itertools.count(step=100).__next__)
+    monkeypatch.setattr("gossip.deploy_host.service_probe.time", clock)
+    monkeypatch.setattr("gossip.deploy_host.service_probe.RESPONSE_TIMEOUT", 1000)
+    result = load(redirects(10))
+    assert result.problem.endswith("has not finished loading")
+    assert result.has_timed_out
 
 
 def test_suggested_check_keeps_the_query(load):

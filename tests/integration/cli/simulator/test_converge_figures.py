@@ -77,6 +77,14 @@ def test_points_of_the_plot_match_its_axes():
     assert [float(point.get("cx")) for point in points] == [0, WIDTH / 2, WIDTH] * 4
     seconds = [4 - 4 * float(point.get("cy")) / HEIGHT for point in points[::3]]
     assert seconds == pytest.approx([4.0, 0.4, 1.5, 3.0])
+    lines = panel.findall("{*}path[@fill='none']")
+    corners = [corner for line in lines for corner in line.get("d").removeprefix("M").split("L")]
+    assert corners == [f"{point.get('cx')} {point.get('cy')}" for point in points]
+
+
+def cells(samples):
+    """Return the cells of a plot without the Serf model: the panels, and then the legend."""
+    return fromstring(plot("", [*summarise(8, samples)])).findall("{*}g")
 
 
 def comparison(serf_samples):
@@ -99,6 +107,44 @@ def test_lines_of_a_comparison_differ_without_their_colours():
 
 def test_plot_shows_the_timeouts_of_the_serf_model_apart_from_ours():
     panel, *_, legend = comparison([each._replace(all=inf) for each in SAMPLES])
-    assert [text.text for text in panel.findall("{*}text") if "/" in text.text] == ["(4/4)"]
+    counts = [(text.text, text.get("fill")) for text in panel.findall("{*}text") if "/" in text.text]
+    assert counts == [("(4/4)", "#c00")]
+    assert not any("/" in text.text for text in comparison(SLOWER)[0].findall("{*}text"))
     notes = [text.text for text in legend.findall("{*}text") if "timed out" in text.text]
     assert notes == ["(n/m): Serf model, n of m timed out"]
+
+
+def test_only_a_comparison_has_wide_lines_and_they_are_the_swaps():
+    def wide_labels(legend):
+        pairs = zip(legend.findall("{*}path"), legend.findall("{*}text"), strict=True)
+        return [label.text for line, label in pairs if line.get("stroke-width")]
+
+    assert wide_labels(cells(SAMPLES)[-1]) == []
+    assert wide_labels(comparison(SLOWER)[-1]) == [
+        "haproxy.cfg is swapped, median",
+        "Serf model: swap, median",
+    ]
+
+
+def test_each_panel_has_its_title_and_a_single_size_in_the_middle():
+    *panels, _ = cells(SAMPLES)
+    titles = [panel.find("{*}text").text for panel in panels]
+    assert titles == ["Join", "Tag change", "Graceful leave", "Crashed process", "Vanished host"]
+    assert {float(point.get("cx")) for point in panels[0].findall("{*}circle")} == {WIDTH / 2}
+
+
+def test_legend_omits_the_swap_without_a_load_balancer():
+    legend = cells([each._replace(swap=None, swaps=None) for each in SAMPLES])[-1]
+    assert [text.text for text in legend.findall("{*}text")] == [
+        "all members know, worst",
+        "half of the members know, median",
+        "all members know, median",
+    ]
+
+
+def test_legend_has_one_row_per_entry_and_squares_for_the_serf_model():
+    timed_out = [*summarise(8, [each._replace(all=inf) for each in SAMPLES])]
+    legend = fromstring(plot("", timed_out, timed_out)).findall("{*}g")[-1]
+    rows = [float(text.get("y")) for text in legend.findall("{*}text")]
+    assert rows == [14, 36, 58, 80, 102, 124, 146, 162]
+    assert [float(square.get("y")) for square in legend.findall("{*}rect")] == [73, 117]

@@ -49,3 +49,10 @@ def test_untrusted_names_and_file_contents_are_escaped():
     coming = {"member": "a\nb", "reason": "failed", "successor": ""}
     response = {"decided": "", "problem": "", "changes": [coming], "seconds": 2.5, "diff": ""}
     assert format_plan(response).splitlines()[0] == "in about 2.5 s: a b failed"
+
+
+def test_plan_names_an_edit_of_the_settings_that_is_not_in_effect():
+    response = {"decided": "", "problem": "", "changes": [], "seconds": 0, "diff": ""}
+    assert format_plan(response) == "No changes pending."
+    text = format_plan(response | {"unapplied_edit": "lb.toml has changes"})
+    assert text == "note: lb.toml has changes\nNo other changes pending."

@@ -20,7 +20,7 @@ from lb.demo.runner import DemoRun, Screen, keep_command, run_demo, summary
 from lb.demo.sandbox import NoFreeAddressesError, Sandbox, choose_block
 from lb.demo.scenario import DemoScenario, ExpectationError, SummaryRow, inspection_commands
 from lb.demo.timeline import Timeline, TimelineLine
-from lb.demo.web import serve_until_signal
+from lb.demo.web import WebServer, serve_until_signal
 from lb.haproxy.process.discovery import RECORD_NAME, ProcessRecord
 from tests.integration.lb.demo.demo_harness import assert_no_process_is_left, demo, folder
 from tests.support.paths import ROOT
@@ -76,6 +76,22 @@ async def test_server_responds_once_to_each_valid_request(sent: bytes, bodies: l
         await stream.send_eof()
         _, *responses = b"".join([chunk async for chunk in stream]).split(b"HTTP/1.1 200 OK")
     assert [each.partition(b"\r\n\r\n")[2] for each in responses] == bodies
+
+
+@pytest.mark.trio
+async def test_server_counts_requests_and_reads_past_a_body_on_an_open_connection() -> None:
+    server = WebServer("a")
+    post = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\na"
+    async with trio.open_nursery() as nursery:
+        port = await nursery.start(partial(server.run, HOST, 0))
+        async with await trio.open_tcp_stream(HOST, port) as stream:
+            await stream.send_all(post + REQUEST)
+            received = b""
+            with trio.fail_after(TIMEOUT):
+                while received.count(b"\r\n\r\na\n") < 2:
+                    received += await stream.receive_some()
+            server.stop()
+    assert server.served == received.count(b"\r\nContent-Type: text/plain\r\n") == 2
 
 
 @pytest.mark.trio
@@ -208,6 +224,19 @@ async def test_idle_connections_of_the_load_are_bounded(monkeypatch: pytest.Monk
             assert len(load._idle) <= 1
             load.stop()
         assert load.tally.failed == 0
+
+
+@pytest.mark.trio
+async def test_post_states_that_its_body_is_empty() -> None:
+    [listener] = await trio.open_tcp_listeners(0, host=HOST)
+    connection = ClientConnection(LoadTarget(HOST, listener.socket.getsockname()[1], "POST"))
+    async with listener, trio.open_nursery() as nursery:
+        nursery.start_soon(partial(connection.get, closes=False))
+        async with await listener.accept() as stream:
+            request = await stream.receive_some()
+            await stream.send_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+    connection.close()
+    assert b"\r\nContent-Length: 0\r\n" in request
 
 
 async def _serve_once(reply: bytes, port: int, task_status) -> None:

@@ -1,6 +1,7 @@
-"""The notes that ``gossip-lb status`` prints about servers and backends."""
+"""The text of ``gossip-lb status``: its first line, notes, configuration and table of servers."""
 
 import json
+import re
 
 import pytest
 
@@ -10,6 +11,22 @@ from tests.unit.lb.status.examples import example
 
 RELEASE = ROOT / "tests/compat/released/e339ba1/balancer.json"
 STATUS = example(json.loads(RELEASE.read_text())["json"]["status"])
+HEALTHY = STATUS | {"headline": "web", "problem": "", "statistics_error": "", "changes": []}
+SERVER = STATUS["servers"][0] | {
+    "member": "a",
+    "instance": "",
+    "container": "",
+    "detail": "",
+    "error_ratio": 0.0,
+}
+TRAFFIC = {
+    "responses": 20,
+    "per_second": 2.0,
+    "by_class": {"2xx": 13, "3xx": 1, "4xx": 2, "5xx": 4},
+    "response_time": 0.04,
+    "is_time_upper_bound": False,
+    "from_haproxy": {},
+}
 
 
 def printed(table, *rows):
@@ -48,3 +65,110 @@ def test_backend_lists_the_paths_that_require_a_password(paths, shown):
 def test_share_is_explained_only_for_a_sticky_backend_with_servers(is_sticky, servers, is_shown):
     text = printed("backends", {"is_sticky": is_sticky, "servers": servers})
     assert ("sticky sessions" in text) is is_shown
+
+
+def lines_of(**changes):
+    """Return the lines of a healthy status with `changes`."""
+    return format_status(read_status(HEALTHY | changes), 2.0).splitlines()
+
+
+def table_of(*servers):
+    """Return the table with its titles. Each of the `servers` overrides keys of `SERVER`."""
+    lines = lines_of(servers=[SERVER | each for each in servers])
+    return lines[next(number for number, line in enumerate(lines) if "MEMBER" in line) :]
+
+
+@pytest.mark.parametrize(
+    ("severity", "kind", "first_line"),
+    [
+        ("ok", "network", "OK: web, but read the notes"),
+        ("ok", "short outage", "OK: web"),
+        ("critical", "network", "CRITICAL: web"),
+    ],
+)
+def test_first_line_points_to_a_note_only_if_it_says_ok_and_the_cause_lasts(severity, kind, first_line):
+    lines = lines_of(severity=severity, notes=[{"kind": kind, "text": "a cause"}])
+    assert lines[:2] == [first_line, "note: a cause"]
+
+
+def test_backend_without_an_active_server_is_named_below_the_first_line():
+    assert lines_of(unserved=["shop"], on_backup=["api"])[1:3] == [
+        "NO SERVER: no request to backend shop can be answered",
+        "BACKUP ONLY: backend api uses its backup servers",
+    ]
+
+
+def test_change_of_the_requests_without_a_backend_is_shown_after_they_have_ended():
+    idle = TRAFFIC | {"responses": 0}
+    change = {"at": 0, "measure": "traffic", "before": 9, "after": 0, "text": "traffic fell"}
+    assert "requests that reached no backend" not in lines_of(without_backend=idle)
+    assert "  traffic fell (2 s ago)" in lines_of(without_backend=idle | {"changes": [change]})
+
+
+def test_backend_of_an_older_balancer_has_its_rate_and_errors():
+    row = {"responses_per_second": 2.5, "recent_responses": 40, "recent_errors": 3}
+    assert "2.5 responses/s; 3 of the last 40 had status 5xx" in printed("backends", row)
+
+
+@pytest.mark.parametrize(
+    ("digests", "changes", "start"),
+    [
+        ("aaa", {"notes": [{"kind": "network", "text": ""}]}, "HAProxy runs the desired configuration (a)"),
+        ("aaa", {"notes": [{"kind": "settings", "text": ""}]}, "HAProxy runs an earlier configuration (a)"),
+        ("abb", {}, "HAProxy runs the desired configuration, but haproxy.cfg differs"),
+        ("aab", {}, "a change is being applied"),
+        ("aab", {"statistics_error": "timeout"}, "HAProxy's configuration is unknown"),
+    ],
+)
+def test_status_says_which_configuration_haproxy_runs(digests, changes, start):
+    lines = lines_of(digests=dict(zip(("file", "worker", "plan"), digests, strict=True)), **changes)
+    assert any(line.startswith(start) for line in lines), lines
+
+
+@pytest.mark.parametrize(
+    ("length", "gossip", "has_own_line"),
+    [(18, "alive", False), (19, "alive", True), (16, "suspected", False), (17, "suspected", True)],
+)
+def test_name_has_its_own_line_above_18_characters_or_80_columns(length, gossip, has_own_line):
+    table = table_of({"member": "n" * length, "gossip": gossip})
+    assert (table[1] == "  " + "n" * length) is has_own_line
+    assert max(map(len, table)) <= 80
+
+
+@pytest.mark.parametrize(
+    ("length", "start"), [(9, "  MEMBER     GOSSIP  HAP"), (10, "  MEMBER     GOSSIP HAP")]
+)
+def test_columns_are_two_spaces_apart_if_that_fits_80_columns(length, start):
+    assert table_of({"member": "n" * length})[0].startswith(start)
+
+
+def test_titles_stay_on_one_line_if_the_states_are_long():
+    table = table_of({"gossip": "suspected", "haproxy": "MAINT (resolution)"})
+    assert table[0].split()[:2] == ["MEMBER", "GOSSIP"]
+
+
+def test_weights_are_shown_if_they_differ_except_for_zero_and_unknown():
+    def weights(*values):
+        return re.findall(r"weight (\w+)", " ".join(table_of(*({"weight": each} for each in values))))
+
+    assert weights(5, 5) == []
+    assert weights(5, 10, 0, None) == ["5", "10"]
+
+
+def test_state_that_haproxy_does_not_report_is_a_question_mark():
+    assert table_of({"gossip": "alive", "haproxy": ""})[1].split()[:3] == ["a", "alive", "?"]
+
+
+@pytest.mark.parametrize(
+    ("server", "cells"),
+    [
+        ({"recent_traffic": TRAFFIC}, "2 5% 10% 20% 40ms"),
+        ({"recent_traffic": TRAFFIC | {"is_time_upper_bound": True}}, "2 5% 10% 20% <40ms"),
+        ({"recent_traffic": TRAFFIC | {"response_time": None}}, "2 5% 10% 20% -"),
+        ({"recent_responses": 8, "error_ratio": 0.25}, "- - - 25% -"),
+        ({"recent_responses": 8, "error_ratio": None}, "- - - 0% -"),
+        ({"recent_responses": None, "error_ratio": None}, "- - - - -"),
+    ],
+)
+def test_row_has_the_rate_the_shares_of_3xx_4xx_and_5xx_and_the_time(server, cells):
+    assert table_of(server)[1].split()[5:10] == cells.split()

@@ -1,0 +1,90 @@
+"""What ``gossip status``, ``doctor`` and ``reachability`` make of a scripted agent's responses."""
+
+import json
+
+import pytest
+
+from gossip.cli.main import run
+from gossip.drain.health_query import FACTS, HealthLine, Severity, encode_facts, encode_health
+from gossip.drain.protocol import TAG, VERSION
+from gossip.ipc.bodies import MemberList, Stats
+from gossip.ipc.doctor_bodies import Diagnosis, Notes
+from gossip.ipc.overview_bodies import MemberOverview, Overview
+from gossip.ipc.protocol import encode_record, encode_response
+from gossip.ipc.query_bodies import QueryRecord
+from tests.integration.cli.commands_harness import member
+from tests.integration.ipc.scripted_agent import scripted_agent
+
+BALANCER = MemberOverview("lb", "127.0.0.1:7946", "alive", 0, None, None, {TAG: VERSION})
+
+
+class Agent:
+    """An agent with one note. The `acks` and the responses of the `balancers` arrive for every query."""
+
+    def __init__(self, capsys):
+        self.balancers, self.acks, self.queries = (BALANCER,), ["lb"], []
+        self._capsys = capsys
+
+    def output(self, *words, code=0):
+        with scripted_agent(self._respond) as address:
+            assert run([*words, f"--rpc-addr={address}"]) == code
+        return self._capsys.readouterr().out
+
+    def _respond(self, request):
+        bodies = {
+            "overview": Overview("web", members=self.balancers),
+            "doctor": Diagnosis("web", 1, 1),
+            "notes": Notes(("a cause",)),
+            "stats": Stats({}),
+            "members": MemberList(tuple(member(name, {}) for name in ("lb", "web", "db"))),
+        }
+        response = encode_response(request, body=bodies.get(request.command))
+        if request.command == "query":
+            response += b"".join(encode_record(request.seq, each) for each in self._records(request.body))
+        return response
+
+    def _records(self, query):
+        self.queries.append(query)
+        payload = encode_health([HealthLine(Severity.OK, "shop")])
+        if query.payload == FACTS:
+            payload = encode_facts(["9 responses/s"])
+        yield from (QueryRecord("ack", name) for name in self.acks)
+        yield from (QueryRecord("response", each.name, payload) for each in self.balancers)
+        yield QueryRecord("done")
+
+
+@pytest.fixture
+def agent(capsys):
+    return Agent(capsys)
+
+
+def test_status_shows_the_notes_and_the_recent_traffic(agent):
+    text = agent.output("status")
+    assert text.startswith("OK: shop\naccording to lb\nnote: a cause\n\nrecent traffic\n  9 responses/s\n")
+
+
+def test_status_waits_3_seconds_for_the_traffic_of_only_the_reporting_balancer(agent):
+    agent.output("status")
+    (query,) = [each for each in agent.queries if each.payload == FACTS]
+    assert (query.nodes, query.timeout_ns, query.wants_acks) == (("lb",), 3 * 10**9, False)
+
+
+def test_status_sends_no_query_without_a_load_balancer(agent):
+    agent.balancers = ()
+    assert json.loads(agent.output("status", "--format=json", code=3))["facts"] == []
+    assert agent.queries == []
+
+
+def test_doctor_shows_the_notes_and_still_succeeds(agent):
+    note, summary = agent.output("doctor").splitlines()
+    assert note == "note: a cause"
+    assert summary.endswith("messages get through; read the notes")
+    document = json.loads(agent.output("doctor", "--format=json"))
+    assert (document["observer"], document["notes"]) == ("web", ["a cause"])
+
+
+def test_reachability_names_each_ack_a_duplicate_and_the_missing_members(agent):
+    agent.acks = ["lb", "lb"]
+    text = agent.output("reachability", "--verbose", code=1)
+    assert "\tAck from 'lb'\n\tAck from 'lb'\nDuplicate response from 'lb'\n" in text
+    assert "Missing acks from:\n\tdb\n\tweb\n" in text
