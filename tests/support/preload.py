@@ -6,16 +6,23 @@ from importlib import import_module
 for name in (
     "gossip.serving.http_server",
     "gossip.agent.http.app",
+    "gossip.agent.ipc.connection",
     "gossip.agent.service",
     "gossip.cli.commands",
     "gossip.cli.commands.agent",
     "gossip.cli.commands.deploy",
     "gossip.cli.commands.members",
+    "gossip.deploy.deploy",
+    "gossip.deploy_host.real_host",
+    "http.server",
     "lb.cli.check",
     "lb.cli.program",
     "lb.cli.api_client",
     "lb.cli.format_status",
     "lb.cli.serve",
+    # A forked process starts in functions of these modules, and would import them each time.
+    "tests.support.forked",
+    "tests.support.site",
 ):
     import_module(name)
 gc.collect()
