@@ -28,8 +28,8 @@ FOUND = (27, 274, 340, 661, 799, 1125, 1206, 2164, 2865, 3024, 3294)
 FOUND_WITH = {340: {"catch_up": False}}
 """The protocol with which a seed was found, if today's random numbers lead it elsewhere.
 
-Seed 340 now meets a known limit, which docs/reference/failures.md lists: a server has just returned from
-maintenance, and the only other server crashes before the first health check.
+Seed 340 now meets a known limit, which `end_maintenance` of the Runtime API describes: a server has just
+returned from maintenance, and the only other server crashes before the first health check.
 """
 
 
