@@ -160,6 +160,10 @@ def test_check_gives_up_on_a_page_that_redirects_to_itself_five_times(load, serv
     assert len(server.paths) == 5
 
 
+def test_failed_request_that_was_sent_alone_gets_no_second_chance(check):
+    assert "returns 500" in check({"/": to("/a"), "/a": in_turn(response(500), OK)}).problem
+
+
 WORKS = {"/": OK}
 TO_HTTPS = {"/": to("https://shop/")}
 EXTERNAL_LOGIN = {"*": to("/auth?next=1")}

@@ -148,3 +148,4 @@ def test_legend_has_one_row_per_entry_and_squares_for_the_serf_model():
     rows = [float(text.get("y")) for text in legend.findall("{*}text")]
     assert rows == [14, 36, 58, 80, 102, 124, 146, 162]
     assert [float(square.get("y")) for square in legend.findall("{*}rect")] == [73, 117]
+    assert legend.findall("{*}circle") == []

@@ -90,6 +90,8 @@ async def test_server_counts_requests_and_reads_past_a_body_on_an_open_connectio
             with trio.fail_after(TIMEOUT):
                 while received.count(b"\r\n\r\na\n") < 2:
                     received += await stream.receive_some()
+                await stream.send_eof()
+                assert await stream.receive_some() == b""
             server.stop()
     assert server.served == received.count(b"\r\nContent-Type: text/plain\r\n") == 2
 
