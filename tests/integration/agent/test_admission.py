@@ -28,7 +28,7 @@ from gossip.wire.messages import PROTOCOL_VERSIONS, USER, Ack, Alive, IndirectPi
 from gossip.wire.packet import seal
 from gossip.wire.serf_codec import encode_serf
 from gossip.wire.serf_messages import Query
-from tests.integration.agent.harness import eventually, running, where
+from tests.integration.agent.harness import eventually, join, running, where
 
 MEMBER = Address("10.0.0.1", 7946)
 OTHER = Address("10.0.0.2", 7946)
@@ -93,6 +93,14 @@ def test_flood_does_not_use_the_budget_of_other_members():
     assert not limits.admit(Address("10.7.7.7", 1), 0.0)
 
 
+def test_source_stays_blocked_after_a_source_with_a_smaller_debt_has_recovered():
+    limits = admission()
+    for _ in range(1000):
+        limits.charge(OTHER, 0.01, 0.0)
+    exhaust(limits, MEMBER, 0.0)
+    assert (limits.admit(MEMBER, 1.0), limits.admit(OTHER, 1.0)) == (True, False)
+
+
 def test_exhausted_budget_is_reported_once_per_charge():
     limits = admission()
     charges = [limits.charge(STRANGER, MAX_CHARGE, 0.0) for _ in range(5)]
@@ -154,6 +162,25 @@ def test_replies_to_unknown_peers_are_limited_by_the_request_size():
     limits.end()
     assert limits.admit_outgoing(9999, STRANGER)
     assert limits.answers_dropped == 1
+
+
+async def test_member_and_agent_that_claims_its_name_get_replies_of_any_size():
+    def gets_large_reply(address):
+        a.driver.admission.begin(10)
+        is_admitted = a.driver.admission.admit_outgoing(1000, address)
+        a.driver.admission.end()
+        return is_admitted
+
+    async with (
+        running("a", "127.1.28.10") as a,
+        running("b", "127.1.28.11") as b,
+        running("b", "127.1.28.12", disable_name_resolution=True) as clone,
+    ):
+        await join(b, a)
+        await eventually(lambda: gets_large_reply(where(b)), "the member to be known")
+        assert not gets_large_reply(where(clone))
+        await join(clone, a)
+        await eventually(lambda: gets_large_reply(where(clone)), "the clone to ack a ping")
 
 
 def compound(parts):

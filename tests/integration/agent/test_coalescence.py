@@ -15,15 +15,15 @@ from gossip.agent.coalesce import (
     MemberChanges,
 )
 from gossip.ipc.bodies import Member
-from gossip.serf.effects import MemberJoined, UserEventReceived
+from gossip.serf.effects import MemberJoined, QueueDeep, UserEventReceived
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.serf.tags import encode_tags
 from gossip.wire.messages import Alive
 from gossip.wire.serf_messages import UserEvent
 
 
-def member(name):
-    return Member(name, b"\x7f\0\0\1", 7946, {}, "alive", 1, 5, 2, 2, 5, 4)
+def member(name, status="alive"):
+    return Member(name, b"\x7f\0\0\1", 7946, {}, status, 1, 5, 2, 2, 5, 4)
 
 
 def known(name, status):
@@ -92,6 +92,13 @@ def test_reaped_member_is_forgotten():
         assert held.flush() == [MemberChanges(kind, (member("a"),))]
 
 
+def test_each_failure_of_a_member_that_is_reaped_and_returns_is_reported_once():
+    held, failed = HeldChanges(), member("a", "failed")
+    for kind in ("member-failed", "member-reap", "member-failed"):
+        held.add(kind, failed, 0.0)
+        assert held.flush() == [MemberChanges(kind, (failed,))]
+
+
 def test_only_the_latest_user_events_of_a_name_are_kept():
     held = HeldUserEvents()
     events = [event("deploy", 3), event("deploy", 5, b"x"), event("deploy", 4), event("deploy", 5, b"y")]
@@ -146,5 +153,5 @@ async def test_member_changes_do_not_wait_for_user_events(autojump_clock):
 async def test_uncoalesced_event_is_delivered_immediately(autojump_clock):
     told = []
     events = CoalescedEvents(told.append, pytest.fail)
-    events.observe([UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
+    events.observe([QueueDeep("event", 128, 0), UserEventReceived(UserEvent(1, "deploy", b"", False))], 0.0)
     assert told == [UserEvent(1, "deploy", b"", False)]

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 import trio
@@ -126,6 +127,10 @@ def test_stats_show_handlers_as_serf_does():
 async def test_only_the_end_of_the_output_is_kept():
     status, output = await run_script("head -c 100000 /dev/zero | tr '\\0' x; echo end", {}, b"", 20)
     assert (status, len(output), output[-5:]) == (0, MAX_OUTPUT_BYTES, b"xend\n")
+
+
+async def test_script_gets_all_of_a_long_input_and_its_standard_error_is_output():
+    assert await run_script("wc -c >&2", {}, bytes(1_000_000), TIMEOUT) == (0, b"1000000\n")
 
 
 async def test_a_script_need_not_read_its_input():
@@ -377,3 +382,58 @@ async def test_script_that_starts_while_the_agent_stops_gets_its_input(tmp_path,
     with trio.CancelScope() as agent_scope:
         await scripts_module.run_script("read -r code; exit $code", {}, b"7\n", TIMEOUT, background)
     assert await started[0].wait() == 7
+
+
+@pytest.fixture
+def processes(monkeypatch):
+    """Collect the processes that the test starts. A script's process is Trio's object."""
+    popen, open_process, started = subprocess.Popen, trio.lowlevel.open_process, []
+
+    def start(*arguments, **options):
+        started.append(popen(*arguments, **options))
+        return started[-1]
+
+    async def start_script(*arguments, **options):
+        started[-1] = await open_process(*arguments, **options)
+        return started[-1]
+
+    monkeypatch.setattr(subprocess, "Popen", start)
+    monkeypatch.setattr(trio.lowlevel, "open_process", start_script)
+    return started
+
+
+@pytest.mark.parametrize(
+    ("ending", "kill_delay", "messages"),
+    [("", 3600, ["event script left running"]), ("&", 3600, []), ("&", 0, [])],
+    ids=["running script", "job of a script that has just finished", "job of an earlier script"],
+)
+async def test_output_after_the_agents_exit_goes_to_a_reader_that_keeps_nothing_of_the_agent(
+    tmp_path, monkeypatch, caplog, processes, ending, kill_delay, messages
+):
+    caplog.set_level("INFO", "gossip.agent")
+    monkeypatch.setattr(scripts_module, "KILL_DELAY", kill_delay)
+    monkeypatch.setenv("GOSSIP_LB_ACME_EAB_KEY", "secret")
+    wait = "for _ in $(seq 3000); do [ -e go ] && break; sleep 0.02; done"
+    script = f"cd {tmp_path}; (touch begun; {wait}; head -c 200000 /dev/zero && touch printed) {ending}"
+    background = scripts_module.BackgroundOutput(outlives_agent=True)
+    try:
+        async with trio.open_nursery() as agent:
+            await agent.start(background.run)
+            agent.start_soon(scripts_module.run_script, script, {}, b"", 3600, background)
+            await eventually((tmp_path / "begun").exists, "the script to begin")
+            await eventually(lambda: processes and isinstance(processes[0], trio.Process), "its process")
+            if ending:
+                await processes[0].wait()
+            await trio.testing.wait_all_tasks_blocked()
+            agent.cancel_scope.cancel()
+        shell, reader = processes
+        proc = Path("/proc", str(reader.pid))
+        assert os.getsid(reader.pid) == reader.pid  # Ctrl-C in the agent's terminal does not reach the reader
+        assert [str((proc / "fd" / fd).readlink()) for fd in "12"] == [os.devnull] * 2
+        await eventually((proc / "environ").read_bytes, "the reader's environment")
+        assert b"GOSSIP_LB_ACME_EAB_KEY" not in (proc / "environ").read_bytes()
+    finally:
+        (tmp_path / "go").touch()
+    assert (await shell.wait(), reader.wait(TIMEOUT)) == (0, 0)
+    assert (tmp_path / "printed").exists()
+    assert caplog.messages == messages

@@ -5,7 +5,7 @@ import logging
 import pytest
 
 from gossip.agent.node.event_log import MemberEventLog
-from gossip.serf.effects import MemberFailed, MemberJoined, QueueDeep
+from gossip.serf.effects import MemberFailed, MemberJoined, MemberSuspected, QueueDeep, SuspicionConfirmed
 from gossip.serf.members import MemberStatus, SerfMember
 from gossip.swim.evidence import Evidence, ProbeRecord
 from tests.unit.swim.harness import alive
@@ -36,6 +36,21 @@ def test_failure_is_logged_with_its_reporter_and_relays(evidence, fields, caplog
     (record,) = caplog.records
     assert record.message == "member failed"
     assert {name: value for name, value in vars(record).items() if name in FIELDS} == fields
+
+
+@pytest.mark.parametrize(
+    ("effect", "reporter"),
+    [
+        (MemberSuspected(MEMBER, "n2"), "n2"),
+        (MemberSuspected(MEMBER, ""), None),
+        (SuspicionConfirmed(MEMBER, Evidence("n3")), "n3"),
+    ],
+)
+def test_suspicion_is_logged_with_its_reporter_if_the_reporter_is_known(effect, reporter, caplog):
+    with caplog.at_level(logging.INFO, "gossip.agent"):
+        MemberEventLog().report(effect, 0.0)
+    (record,) = caplog.records
+    assert getattr(record, "reporter", None) == reporter
 
 
 @pytest.mark.parametrize(

@@ -3,9 +3,11 @@
 import json
 
 import pytest
+import trio
 
 from gossip.agent.state.holds_file import holds_path, restore_tags, save_tags
 from gossip.drain.holds import Hold, Kind, Phase, Target, holds_in, with_holds
+from tests.integration.agent.harness import running
 
 DRAIN = Hold("a", Kind.DRAIN, Phase.RUNNING, 1, (Target("web"),))
 WAITING = Hold("b", Kind.DEPLOY, Phase.WAITING, 2, (Target("web"),))
@@ -70,3 +72,11 @@ def test_a_directory_that_other_users_can_write_to_is_not_used(path):
     assert read_holds(path) == []
     with pytest.raises(PermissionError):
         write_holds(path, [DRAIN])
+
+
+async def test_agent_ends_the_hold_of_a_waiting_deploy_whose_process_has_died(autojump_clock):
+    async with running("a", "127.1.83.2") as a:
+        a.tags.replace(with_holds({}, [WAITING]))
+        assert holds_in(a.driver.node.tags) == [WAITING]
+        await trio.sleep(60)
+        assert holds_in(a.driver.node.tags) == []

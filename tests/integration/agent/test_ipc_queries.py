@@ -58,6 +58,13 @@ async def test_key_list_that_does_not_fit_into_a_response_is_truncated(tmp_path)
     assert report["Messages"] == {"a": f"truncated key list response, showing first {shown} of 40 keys"}
 
 
+async def test_key_response_that_cannot_be_truncated_enough_is_logged(autojump_clock, tmp_path, caplog):
+    settings = {"encrypt_key": OLD, "query_response_size_limit": 50, "rpc_addr": f"unix:{tmp_path}/rpc"}
+    async with running("a", HOST, **settings) as a, ipc(a) as client:
+        assert await client.ask("list-keys", 2) == "0/1 nodes reported success"
+    assert "cannot answer a key query" in caplog.messages
+
+
 async def test_key_command_fails_if_a_member_does_not_respond(autojump_clock, tmp_path):
     async with running("a", HOST, encrypt_key=OLD, rpc_addr=f"unix:{tmp_path}/rpc") as a, ipc(a) as client:
         async with running("b", HOST, encrypt_key=OLD) as b:

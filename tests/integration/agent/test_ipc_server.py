@@ -320,6 +320,22 @@ async def test_requests_are_handled_in_order():
             await client.receive()
 
 
+async def test_oversized_request_is_rejected_with_the_limit_and_ends_the_connection(monkeypatch, caplog):
+    monkeypatch.setattr(ipc_connection, "DISCARD_TIMEOUT", 3600)
+    reason = "cannot accept the event request: message is longer than 65536 bytes"
+    async with running("a", "127.1.21.22") as a:
+        async with ipc(a) as client:
+            assert await client.ask("event", 2, {"Name": "x", "Payload": bytes(70_000)}) == reason
+            assert await client.is_closed()
+        await eventually(lambda: reason in reasons(caplog), "the log line")
+
+
+async def test_unreadable_request_before_the_handshake_gets_no_response():
+    async with running("a", "127.1.21.22") as a, ipc(a, handshake=False) as client:
+        await client.stream.send_all(msgpack.packb({"Command": "event", "Seq": 1}) + b"\xc1")
+        assert await client.is_closed()
+
+
 async def test_a_request_may_arrive_byte_by_byte():
     async with running("a", "127.1.21.22") as a, ipc(a) as client:
         for byte in msgpack.packb({"Command": "tags", "Seq": 2}) + msgpack.packb({"Tags": {"a": "b"}}):

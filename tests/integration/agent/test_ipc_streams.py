@@ -51,6 +51,20 @@ async def test_event_is_written_before_any_task_runs():
         assert client.recv(100) == encode_record(1, LogLine("x"))
 
 
+async def test_events_wait_for_a_due_response_and_keep_their_order():
+    first, second, third = map(LogLine, "abc")
+    async with idle_event_stream() as (stream, output, client):
+        output.is_response_due = True
+        stream.offer(first)
+        with pytest.raises(BlockingIOError):
+            client.recv(100)
+        output.is_response_due = False
+        stream.offer(second)
+        await trio.testing.wait_all_tasks_blocked()
+        stream.offer(third)
+        assert client.recv(1000) == b"".join(encode_record(1, record) for record in (first, second, third))
+
+
 @pytest.mark.parametrize("response", [b"", b"stopped"])
 async def test_partly_written_event_is_completed_before_anything_else(response):
     record = LogLine("x" * 2**20)

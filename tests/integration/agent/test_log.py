@@ -72,6 +72,10 @@ def test_serf_format_shows_date_level_and_component():
     )
 
 
+def test_serf_format_does_not_escape_a_printable_message():
+    assert SerfLines().format(record('the setting "größe"')).endswith('agent: the setting "größe"')
+
+
 def test_long_fields_are_truncated():
     line = Logfmt().format(record(reason="x" * (MAX_TEXT + 1)))
     assert "x" * MAX_TEXT in line

@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from gossip.agent.service import surviving_early_reloads
+from gossip.ipc.client import Client
 from tests.support.waiting import TIMEOUT
 
 HOST = "127.1.50.{}"
@@ -163,11 +164,14 @@ def test_setting_for_one_signal_does_not_affect_the_other(start):
 def test_reloading_an_invalid_serf_file_is_harmless(start, tmp_path):
     file = tmp_path / "serf.json"
     file.write_text('{"tags": {"v": "1"}}')
-    process = start(HOST.format(9), f"--config-dir={tmp_path}")
+    process = start(HOST.format(9), f"--config-dir={tmp_path}", f"--rpc-addr=unix:{tmp_path}/rpc")
     for bad in ('{"tags":', '{"bogus": 1}', '{"log_level": "loud"}', '{"enable_syslog": true}'):
         file.write_text(bad)
         process.send_signal(signal.SIGHUP)
         assert any("cannot reload the configuration" in line for line in process.stdout)
+    with Client(f"unix:{tmp_path}/rpc") as client:
+        (note,) = client.notes()
+    assert note.startswith(f"the settings in {tmp_path} cannot be loaded")
     file.write_text('{"tags": {"v": "2"}}')
     process.send_signal(signal.SIGHUP)
     assert any("configuration reloaded" in line and "changed=tags" in line for line in process.stdout)

@@ -1,6 +1,7 @@
 """The snapshot file of a running agent, on a normal disk, a full disk, and without permissions."""
 
 import errno
+import fcntl
 import os
 import stat
 from pathlib import Path
@@ -263,11 +264,40 @@ async def test_member_that_left_is_not_in_the_compacted_file(path, monkeypatch):
 
 async def test_removed_file_is_recreated(path, monkeypatch):
     monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.1)
+    begins(path, b"").chmod(0o640)
     async with running("a", "127.1.40.13", **settings(path)) as a, running("b", "127.1.40.14") as b:
         await eventually(lambda: path.exists() and logged(path), "a file")
         path.unlink()
         await join(b, a)
         await eventually(lambda: path.exists() and f"alive: b {where(b)}" in logged(path), "the file again")
+        assert f"alive: a {where(a)}" in logged(path)
+        assert stat.S_IMODE(path.stat().st_mode) == 0o640
+
+
+async def test_compacted_file_is_appended_to_and_the_old_file_is_released(path):
+    begins(path, b"clock: 1\n" * (MIN_REPLACED_BYTES // 8))
+    with path.open() as old:
+        async with running("a", "127.1.40.13", **settings(path)) as a:
+            await eventually(lambda: path.stat().st_size < 1000, "the compaction")
+            with path.open() as compacted:
+                a.send_event("deploy", coalesce=False)
+                await eventually(lambda: "event-clock: 1" in logged(path), "the event's time in the file")
+                assert "event-clock: 1" in compacted.read()
+            fcntl.flock(old, fcntl.LOCK_EX | fcntl.LOCK_NB)  # raises if the agent has the old file open
+
+
+async def test_file_that_was_unwritable_at_the_start_is_written_later(path, monkeypatch, caplog):
+    os_open, errors = os.open, [PermissionError(errno.EACCES, "Permission denied")]
+
+    def fail_once(name, *arguments, **options):
+        if name == path and errors:
+            raise errors.pop()
+        return os_open(name, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", fail_once)
+    monkeypatch.setattr(module, "REWRITE_INTERVAL", 0.01)
+    async with running("a", "127.1.40.13", **settings(path)) as a:
+        await eventually(lambda: "snapshot written again" in caplog.messages, "the recovery")
         assert f"alive: a {where(a)}" in logged(path)
 
 
@@ -388,7 +418,7 @@ async def test_unwritable_snapshot_is_still_read(path, monkeypatch, caplog, numb
     assert caplog.text.count("cannot write the snapshot") == 1
 
 
-async def test_file_in_a_read_only_directory_is_overwritten_in_place(path, monkeypatch):
+async def test_file_in_a_read_only_directory_is_overwritten_in_place(path, monkeypatch, caplog):
     def refused(*_args, **_kwargs):
         raise PermissionError(errno.EACCES, "Permission denied")
 
@@ -400,6 +430,22 @@ async def test_file_in_a_read_only_directory_is_overwritten_in_place(path, monke
         await eventually(
             lambda: "comment" not in logged(path) and f"alive: a {where(a)}" in logged(path), "a new file"
         )
+    assert "cannot write the snapshot" not in caplog.text
+
+
+async def test_first_write_in_place_leaves_a_readable_file_after_each_step(path, monkeypatch):
+    steps = []
+
+    def refused(*_args, **_kwargs):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr(user_file, "replace_file", refused)
+    monkeypatch.setattr(os, "fsync", lambda _fd: steps.append(path.read_bytes()))
+    monkeypatch.setattr(module, "MIN_REPLACED_BYTES", 0)
+    monkeypatch.setattr(module, "BYTES_PER_MEMBER", 1)
+    async with running("a", "127.1.40.22", **settings(path)):
+        await eventually(lambda: len(steps) >= 2, "the padding and the content")
+    assert [len(read_snapshot(text, rejoin=False).alive) for text in steps[:2]] == [0, 1]
 
 
 @pytest.mark.parametrize(

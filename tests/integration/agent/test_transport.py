@@ -93,6 +93,16 @@ async def test_flood_is_read_in_batches_that_yield_to_other_tasks(pair, mock_clo
     assert await batches(pair[0], RECEIVE_BATCH + 1) == [RECEIVE_BATCH, 1]
 
 
+async def test_batch_of_one_leaves_the_next_datagram_waiting(pair):
+    a, b = pair
+    received = []
+    for data in (b"first", b"second"):
+        a.send(data, b.address)
+    await trio.lowlevel.wait_readable(b.datagrams)
+    b.receive_waiting(lambda data, _source: received.append(data), 1)
+    assert received == [b"first"]
+
+
 async def test_slow_batch_ends_early(pair, mock_clock):
     for _ in range(7):
         pair[1].send(b"x", pair[0].address)

@@ -158,6 +158,15 @@ def test_a_response_timeout_means_the_agent_is_unreachable():
         Client(address, timeouts=Timeouts(answer=0.1))
 
 
+def test_notes_have_the_timeout_of_requests_that_involve_the_cluster():
+    with (
+        scripted_agent(with_handshake(lambda _request: b"")) as address,
+        Client(address, timeouts=Timeouts(answer=None, cluster=0.01)) as client,
+        pytest.raises(AgentUnreachableError, match="does not answer"),
+    ):
+        client.notes()
+
+
 def test_the_response_timeout_is_not_reset_by_incoming_data():
     records = encode_record(2, LogLine("x"))
 

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import stat
 from contextlib import suppress
 from itertools import count
 
@@ -69,3 +70,51 @@ def test_failing_disk_is_no_reason_to_write_in_place(tmp_path, monkeypatch):
     with pytest.raises(OSError, match="Input/output error"):
         update_file(path, b"new")
     assert path.read_bytes() == b"old"
+
+
+def test_shorter_content_is_written_in_place_on_a_full_disk(tmp_path, monkeypatch):
+    path, pwrite = tmp_path / "file", os.pwrite
+    path.write_bytes(b"much-longer")
+
+    def overwrite_only(fd, data, offset):
+        if offset + len(data) > len(b"much-longer"):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return pwrite(fd, data, offset)
+
+    monkeypatch.setattr(os, "pwrite", overwrite_only)
+    write_in_place(path, b"short")
+    assert path.read_bytes() == b"short"
+
+
+@pytest.mark.parametrize("write", [update_file, write_in_place])
+def test_error_that_only_fsync_reports_leaves_the_old_content(tmp_path, monkeypatch, write):
+    path = tmp_path / "file"
+    path.write_bytes(b"old")
+
+    def fail(_fd):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(OSError, match="Input/output error"):
+        write(path, b"new")
+    assert path.read_bytes() == b"old"
+
+
+def test_own_file_keeps_its_mode_without_chown_which_a_system_call_filter_may_forbid(tmp_path, monkeypatch):
+    path = tmp_path / "file"
+    monkeypatch.setattr(os, "fchown", lambda *_arguments: pytest.fail("chown was called"))
+    for new_mode in (0o640, 0o666):
+        update_file(path, b"new", new_mode=new_mode)
+        assert stat.S_IMODE(path.stat().st_mode) == 0o640
+
+
+def test_file_is_created_and_replaced_on_a_file_system_without_modes(tmp_path, monkeypatch):
+    path = tmp_path / "file"
+
+    def fail(*_arguments):
+        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(os, "fchmod", fail)
+    for content in (b"old", b"new"):
+        update_file(path, content)
+        assert path.read_bytes() == content

@@ -297,8 +297,18 @@ async def test_status_shows_a_wrong_key_while_its_agent_keeps_trying(autojump_cl
         async with agent_at("b", B, encrypt_key=theirs, retry_join=(A,)):
             await trio.sleep(RECENT + 1)
             assert [finding.check for finding in a.network.summary()] == ["key"]
+            assert a.network.note() == "a member has a problem; for the remedy, run 'gossip doctor'"
         await trio.sleep(RECENT + 1)
-        assert status_text(a) == []
+        assert (status_text(a), a.network.note()) == ([], "")
+
+
+async def test_note_names_a_host_with_another_label_for_a_minute(autojump_clock):
+    async with agent_at("a", A, label="blue") as a, agent_at("b", B, label="green") as b:
+        assert not (await b.driver.join([A])).contacted
+        await trio.sleep(59)
+        assert a.network.note().endswith(" cannot join until its --label is the cluster's")
+        await trio.sleep(2)
+        assert a.network.note() == ""
 
 
 @pytest.mark.parametrize("key", ["", OLD])
@@ -310,7 +320,7 @@ async def test_port_scan_and_health_check_leave_the_status_unchanged(autojump_cl
                     await scanner.connect((A, PORT))
                     await scanner.send(probe)
                     await trio.sleep(0.1)
-        assert status_text(a) == []
+        assert (status_text(a), a.network.note()) == ([], "")
         assert [finding.check for finding in (await a.doctor.examine()).findings] == ["protocol"]
 
 
