@@ -26,13 +26,13 @@ PROMISES = {
     "reference/failures.md": [
         ("new connections for 21 s", "lb.policy.traffic.vanished:CLOSE_AFTER", 21),
         ("waits another 8 s", "lb.policy.rules:SESSION_TIME", 8),
-        ("again 8 s after the leave", "lb.policy.rules:MAX_HANDOVER_TIME", 8),
+        ("8 s after its agent has left", "lb.policy.rules:MAX_HANDOVER_TIME", 8),
         ("tried again after 10, 20 and 40 s", "lb.policy.traffic.ejection:BACKOFF.initial", 10),
         ("and then every minute", "lb.policy.traffic.ejection:BACKOFF.maximum", 60),
         ("hangs for a minute", "lb.haproxy.failover.watchdog:HEARTBEAT_TIMEOUT", 60),
         ("unable even to connect for 30 s", "lb.policy.traffic.busy:MAX_UNREACHABLE_TIME", 30),
         ("has lasted for more than 5 s", "lb.policy.server_set:WARN_AFTER", 5),
-        ("stops counting after 5 minutes", "lb.policy.partition:RECENT_FAILURE_TIME", 300),
+        ("After 5 minutes, the dead servers", "lb.policy.partition:RECENT_FAILURE_TIME", 300),
     ],
     "reference/haproxy.md": [
         ("the first 5 s of a drain", "lb.policy.page_drains:GRACE_PERIOD", 5),
