@@ -294,3 +294,10 @@ def test_two_stray_errors_on_a_quiet_host_are_not_an_old_outage():
     deploy_on_a(balancer)
     traffic(balancer, a=200, b=0)
     assert stopped(balancer) == ["v2"]
+
+
+def test_report_tells_an_ejection_from_a_failed_health_check():
+    balancer = Balancer(3)
+    eject(balancer, "a")
+    balancer.show("b", DOWN)
+    assert [balancer.ask(name, Question.USE).fails_requests for name in "ab"] == [True, False]

@@ -21,6 +21,7 @@ from lb.certificates.published import Certificate, CertificateSet
 from lb.policy.error_rate import ErrorRates
 from lb.policy.traffic.findings import Findings, Kept
 from lb.policy.view import (
+    AttemptCounters,
     BackendView,
     Check,
     CheckState,
@@ -309,3 +310,21 @@ def test_a_failing_server_in_rotation_has_a_reason(reason):
     assert site.backends[0].kept == {SERVER.server: reason}
     assert reason in KEPT_BECAUSE
     assert ("would be overloaded" in line.text) == (reason is Kept.OVERLOAD)
+
+
+@pytest.mark.parametrize(("errors", "blamed"), [((0, 0), ()), ((0, 1), ("1",)), ((90, 1), ("0",))])
+def test_5xx_are_blamed_on_their_senders_but_only_on_failing_servers_if_there_are_any(errors, blamed):
+    site = Site(2)
+    site.run(1, (100, errors[0]), (100, errors[1]))
+    [api] = site.backends
+    assert (api.sending_5xx, api.has_sent_5xx) == (blamed, any(errors))
+    assert (api.from_servers.total, api.from_servers.errors) == (200, sum(errors))
+
+
+def test_backend_counts_the_requests_in_flight_and_those_without_a_response_header():
+    rates = ErrorRates()
+    busy = replace(UP, requests=5, responses=2, attempts=AttemptCounters(5))
+    for view in (WorkerView(), WorkerView(servers=servers_of(api=[busy, busy]))):
+        rates.observe(view)
+    [api] = BackendJudge(rates).health(["api"], view, set(), 0)
+    assert (api.requests, api.waiting) == (10, 6)

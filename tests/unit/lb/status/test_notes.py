@@ -46,6 +46,15 @@ FAILING = {"is_failing": True}
         (Responses(20, 20), FAILING | {"requests": 20}, "MTU"),
         (Responses(5, 5), FAILING | {"backlogged": ("a",)}, None),
         (Responses(), {"healthy": 0, "serving": 0}, "has no servers"),
+        (Responses(), {"healthy": 0, "serving": 0, "down": 1}, None),
+        (Responses(), {"healthy": 0, "serving": 0, "is_in_maintenance": True}, None),
+        (Responses(5, 5), {"failing": ("a",), "sending_5xx": ("a",)}, "5xx; read its log on a"),
+        (Responses(100, retried=15), {}, None),
+        (Responses(100, abandoned=15), {}, None),
+        (Responses(5, 5, retried=5, abandoned=5), FAILING, "lost their connection"),
+        (Responses(5, 5), FAILING | {"requests": 9}, "lost their connection"),
+        (Responses(20, 1), {"requests": 20}, None),
+        (Responses(20), FAILING | {"requests": 20}, None),
     ],
 )
 def test_traffic_has_at_most_the_expected_note(sent, facts, expected):
@@ -76,6 +85,10 @@ def test_backend_whose_servers_have_gone_is_not_blamed_on_the_service_name():
         (CheckState.FAILED, "L7RSP", None, "TLS"),
         (CheckState.FAILED, "NEW", None, "log"),
         (CheckState.FAILED, "L7STS", 400, "GET /up gets status 400 for the Host a.example"),
+        (CheckState.FAILED, "L7STS", 421, "does not allow that Host"),
+        (CheckState.FAILED, "L7STS", 403, "login"),
+        (CheckState.FAILED, "L7STS", None, "the health check fails"),
+        (CheckState.FAILED, "L7RSP", 200, "the health check fails"),
         (CheckState.FAILED, "L7STS", 404, "lacks that path"),
         (CheckState.FAILED, "L7STS", 401, "login"),
         (CheckState.FAILED, "L7STS", 429, "rate limiter"),
@@ -91,12 +104,29 @@ def test_servers_that_fail_alike_share_a_note(state, code, status, expected):
     assert expected in note.text
 
 
+def test_note_assumes_the_default_request_while_the_configuration_is_unknown():
+    check = Check(CheckState.FAILED, code="L7STS", http_status=400)
+    [note] = check_notes([(Server("a", "a", "web", "10.0.0.1", 80, 1, 1), check)], {})
+    assert "OPTIONS / gets status 400 without a Host header" in note.text
+
+
 @pytest.mark.parametrize(
     ("ejected", "text"), [(set(), "requests pile up at a"), ({A}, "a ejected for being slow")]
 )
 def test_slow_server_is_a_warning(ejected, text):
-    [web] = BackendJudge(ErrorRates()).health(["web"], VIEW, set(), 0, ejected, Findings(backlogs={A: 40}))
+    findings = Findings(backlogs={A: 40, ServerName("api", "b"): 40})
+    [web] = BackendJudge(ErrorRates()).health(["web"], VIEW, set(), 0, ejected, findings)
     assert web.line == ("warning", f"web: 1 of 1 server healthy, {text}")
+
+
+def test_ejected_server_without_a_backlog_has_failed_requests():
+    [web] = BackendJudge(ErrorRates()).health(["web"], VIEW, set(), 0, {A})
+    assert web.line.text.endswith("a ejected for failing requests")
+
+
+def test_note_on_an_ejected_slow_server_has_no_reason_to_keep_it():
+    [note] = finding_notes(Findings(backlogs={A: 40}), 0)
+    assert note.text.endswith("check its CPU, disk and dependencies")
 
 
 def test_slow_server_and_short_outage_have_notes():
@@ -111,6 +141,11 @@ def test_slow_server_and_short_outage_have_notes():
 def test_three_recent_outages_in_rotation_are_flapping(previous, now, notes):
     events = [ServerEvent(at, A, ServerState.DOWN, ServerState(previous), "") for at in (1, 2, 3)]
     assert len(list(flapping_notes(events, now))) == notes
+
+
+def test_three_drains_are_no_flapping():
+    events = [ServerEvent(at, A, ServerState.DRAINED, ServerState.UP, "") for at in (1, 2, 3)]
+    assert list(flapping_notes(events, 4)) == []
 
 
 def routing(routes: dict[str, str], password: str = ""):

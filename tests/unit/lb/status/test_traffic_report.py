@@ -3,6 +3,7 @@
 from collections import Counter, defaultdict
 
 import pytest
+from msgspec.structs import replace
 
 from gossip.deploy_host.real_host import run_blocking
 from gossip.drain.health_query import Severity
@@ -24,6 +25,7 @@ class Site:
     def __init__(self, servers="abc"):
         self.rates, self.now, self.pid, self.servers = ErrorRates(), 0, 1, list(servers)
         self.report, self.counts = TrafficReport(self.rates), defaultdict(Counter)
+        self.down = set()
         self.run(1)
 
     def send(self, where, status, count, milliseconds=10, is_denied=False):
@@ -55,7 +57,8 @@ class Site:
     def line(self, row):
         counts = self.counts[row]
         average = counts["milliseconds"] // max(counts["stot"], 1)
-        return ",".join(map(str, (*row, "UP", 0, average, *(counts[name] for name in COUNTERS))))
+        status = "DOWN" if row[1] in self.down else "UP"
+        return ",".join(map(str, (*row, status, 0, average, *(counts[name] for name in COUNTERS))))
 
     @property
     def status(self):
@@ -232,6 +235,10 @@ def test_lost_server_is_a_change_without_any_traffic():
     site.servers.pop()
     site.run(6)
     assert site.changes == ["servers in rotation fell from 2 to 1"]
+    site.run(4)
+    site.down.add("a")
+    site.run(6)
+    assert site.changes == ["servers in rotation fell from 1 to 0"]
 
 
 def test_history_keeps_15_minutes_across_a_reload():
@@ -244,3 +251,33 @@ def test_history_keeps_15_minutes_across_a_reload():
     assert sum(sample.duration for sample in history) == 900_000
     assert {tuple(sample.by_class.values()) for sample in history} == {(90, 0, 0, 0)}
     assert (site.changes, history[-1].response_time) == ([], 0.01)
+
+
+def test_requests_without_a_backend_have_a_history_in_which_only_their_rate_changes():
+    site = Site("")
+    site.run(40, (FRONTEND, 308, 2))
+    site.run(20, (NO_ROUTE, 404, 9))
+    row = site.status.without_backend
+    assert [change.text for change in row.changes] == ["traffic rose from 2/s to 9/s"]
+    assert [sum(sample.by_class.values()) for sample in row.history] == [20] * 4 + [90] * 2
+
+
+@pytest.mark.parametrize(("worse_backends", "samples"), [(19, 1), (20, 0)])
+def test_only_the_20_worst_backends_have_samples_and_only_those_with_responses(worse_backends, samples):
+    site = Site("a")
+    site.run(10, ("a", 200, 1))
+    site.run(10)
+    [web] = site.status.backends
+    backends = (*(replace(web, name=str(n)) for n in range(worse_backends)), web)
+    status = replace(site.status, backends=backends)
+    status = site.report.add_to(status, site.view, WallClock(site.now, site.now), site.now)
+    assert len(status.backends[-1].recent_traffic.history) == samples
+
+
+def test_facts_for_other_hosts_omit_what_is_empty_or_unknown():
+    status = Site("a").status
+    assert list(main_facts(status, 0)) == ["web: no recent responses"]
+    backends, servers = ((replace(row, recent_traffic=None),) for row in (*status.backends, *status.servers))
+    assert (
+        list(main_facts(replace(status, backends=backends, servers=servers, without_backend=None), 0)) == []
+    )
