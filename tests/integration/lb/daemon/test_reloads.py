@@ -38,6 +38,7 @@ async def test_a_reload_applies_live_settings_and_names_the_others(site: HAProxy
         settings = settings._replace(agent=agent, lb=replace(config, role="other"))
         preview = await request(site, RELOAD_PATH)
         assert (preview["needs_restart"], preview["file"]) == (["node_name", "role"], None)
+        assert (await scene.agent.reloader.unapplied_edit()).startswith("the settings have changes")
         await scene.agent.reloader.reload()
         assert "role" in [record.keys for record in records(caplog, RESTART)]
         assert handler.level == logging.WARNING

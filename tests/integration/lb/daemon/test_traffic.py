@@ -1,5 +1,6 @@
 """The daemon drains failing and hung servers, keeps busy servers, and logs why."""
 
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -9,12 +10,13 @@ from gossip.system.backoff import Backoff
 from lb.haproxy.api.show_servers import AdminState
 from lb.policy.rotation import Cause
 from lb.policy.view import CheckState, ServerName
+from lb.system.probes import Reaction
 from tests.integration.lb.daemon.daemon_harness import records, wait_for_polls
 from tests.integration.lb.log_events import logged, messages
 from tests.integration.lb.run_harness import Balanced, balancing
 from tests.integration.lb.user_config_harness import get
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
-from tests.support.waiting import TIMEOUT, eventually_async
+from tests.support.waiting import TIMEOUT, Retry, eventually_async
 
 pytestmark = [pytest.mark.haproxy, pytest.mark.trio]
 
@@ -148,3 +150,44 @@ async def test_the_drain_of_an_unverified_server_ends_with_gossip_lb_unless_it_h
             await eventually_async(is_unverified)
             await eventually_async(is_set_to_drain)
         assert await is_set_to_drain() is is_drained_by_operator
+
+
+async def test_the_connections_to_a_vanished_host_are_closed(site, caplog, monkeypatch) -> None:
+    async def drop_all_packets(addresses):
+        return dict.fromkeys(addresses, Reaction.NONE)
+
+    monkeypatch.setattr("lb.daemon.vanished_hosts.find_reactions", drop_all_packets)
+    monkeypatch.setattr("lb.daemon.vanished_hosts.PROBE_INTERVAL", 0.1)
+    monkeypatch.setattr("lb.policy.traffic.vanished.CLOSE_AFTER", 0)
+    monkeypatch.setattr("lb.policy.traffic.vanished.REDISPATCH_TIME", -HOUR)
+    (listener,) = await trio.open_tcp_listeners(0, host=HOST)
+    settings = {"health_check_interval": "100ms", "haproxy": {"timeout_server": "1h"}}
+    async with listener, web_servers("good") as ports, balancing(site, **settings) as scene:
+        await scene.join_server("lost", listener.socket.getsockname()[1])
+        await scene.runs("lost")
+        async for attempt in Retry():
+            with attempt:
+                assert (await scene.haproxy.observer.view()).servers[ServerName("web", "lost")].is_usable
+        async with await trio.open_tcp_stream(HOST, site.port) as client, await request_at(listener, client):
+            await listener.aclose()
+            await scene.join_server("good", ports["good"])
+            await scene.runs("good", "lost")
+            scene.crash("lost")
+            with trio.fail_after(TIMEOUT), suppress(trio.BrokenResourceError):
+                async for _ in client:
+                    pass
+            await eventually_async(lambda: logged(caplog, "lb.vanished"))
+    assert [(each.server, each.connections) for each in logged(caplog, "lb.vanished")] == [("web/lost", 1)]
+
+
+async def request_at(listener: trio.SocketListener, client: trio.SocketStream) -> trio.SocketStream:
+    """Send a request, and return the server's end of its endless response. Health checks send nothing."""
+    await client.send_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+    with trio.fail_after(TIMEOUT):
+        while True:
+            stream = await listener.accept()
+            with suppress(trio.BrokenResourceError):
+                if await stream.receive_some():
+                    await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n.")
+                    return stream
+            await stream.aclose()

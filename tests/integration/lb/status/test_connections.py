@@ -48,6 +48,7 @@ async def test_idle_clients_that_fill_haproxy_are_reported_until_they_leave(site
             await expect(site, "warning", f"{owner} uses 9 of 10 connections: raise")
             metrics = {each.name: each for each in await scene.balancer._control_plane._reporter.collect()}
             assert metrics["gossip_lb_maxconn_ratio"].samples == {"": 0.9}
+            assert not await trio.Path(f"{site.sockets.admin}.full").exists()
             await clients.enter_async_context(await trio.open_tcp_stream(HOST, site.port))
             await expect(site, "critical", f"{owner} uses 10 of 10 connections: raise")
             await eventually_async(Path(f"{site.sockets.admin}.full").exists)
