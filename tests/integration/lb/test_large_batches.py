@@ -14,6 +14,7 @@ from lb.policy.plan import Plan, PlanConfig
 from lb.policy.server_set import SettleConfig
 from lb.system.offload import MAX_INLINE_SERVERS
 from tests.integration.agent.harness import running
+from tests.integration.lb.log_events import logged
 from tests.support.real_haproxy import HOST
 from tests.support.waiting import TIMEOUT, eventually_async
 
@@ -45,7 +46,11 @@ def joined(number: int) -> MemberJoined:
 
 @pytest.mark.trio
 @pytest.mark.parametrize("limit", [MEMBERS, 1], ids=["at the limit", "above the limit"])
-async def test_large_batch_gives_one_plan_and_later_events_are_not_lost(monkeypatch, limit: int) -> None:
+async def test_large_batch_gives_one_plan_and_later_events_are_not_lost(
+    monkeypatch, caplog, limit: int
+) -> None:
+    caplog.set_level("INFO", "lb")
+    began = trio.current_time()
     monkeypatch.setattr(controller_module, "MAX_BACKLOG", limit)
     balancer = Sizes()
     controller = Controller(SettleConfig(quiet=0), PlanConfig(), BalancerAdapter(balancer), DecisionTrigger())
@@ -60,3 +65,6 @@ async def test_large_batch_gives_one_plan_and_later_events_are_not_lost(monkeypa
         await eventually_async(lambda: len(balancer.sizes) == 2)
         assert balancer.sizes == [MEMBERS * PORTS, (MEMBERS + 1) * PORTS]
         nursery.cancel_scope.cancel()
+    last_change = logged(caplog, "lb.state")[-1]
+    assert last_change.state == controller.state
+    assert 0 <= getattr(last_change, "for") <= trio.current_time() - began

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from lb.system.probes import MAX_CONNECTS, find_accepting, find_refusing
+from lb.system.probes import MAX_CONNECTS, Reaction, find_accepting, find_reactions, find_refusing
 from tests.support.real_haproxy import HOST, free_port, web_servers
 from tests.support.waiting import TIMEOUT
 
@@ -55,11 +55,13 @@ async def test_closed_ports_refuse_and_listeners_do_not() -> None:
 
 
 async def test_unresponsive_address_does_not_count_as_refusing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lb.system.probes.REFUSAL_TIMEOUT", 0.1)  # this timeout is meant to expire
+    for name in ("ACCEPT_TIMEOUT", "REFUSAL_TIMEOUT"):
+        monkeypatch.setattr(f"lb.system.probes.{name}", 0.1)  # these timeouts are meant to expire
     with socket.create_server((HOST, 0), backlog=0) as full:
         address = full.getsockname()
         with socket.create_connection(address):  # the queue is full: the kernel drops further attempts
             assert await find_refusing([address]) == frozenset()
+            assert await find_reactions([address]) == {address: Reaction.NONE}
 
 
 async def test_number_of_probes_for_refusals_is_limited() -> None:

@@ -1,14 +1,17 @@
-"""The check that HAProxy can bind the new listeners of a configuration."""
+"""The check that HAProxy can bind the new listeners of a configuration, and shares no port."""
 
 import errno
+import os
 import socket
 import subprocess
 import time
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from lb.haproxy.failover.full_marker import write_full_marker
 from lb.haproxy.process import port_check
 from tests.support.paths import ROOT
 from tests.support.real_haproxy import HOST
@@ -138,3 +141,44 @@ def test_unsupported_address_family_fails(monkeypatch: pytest.MonkeyPatch) -> No
 
     monkeypatch.setattr(socket, "socket", refuse)
     assert "not supported" in find_unbindable(None, config("[::1]:80"))
+
+
+@contextmanager
+def held_by_another_process(listener: socket.socket):
+    """Move `listener` to a process that is not a descendant of this process."""
+    read_end, write_end = os.pipe()
+    with os.fdopen(write_end), listener, os.fdopen(read_end) as pipe:
+        command = ["sh", "-c", "exec 9<&0; cat <&9 &"]  # `cat` exits when the pipe is closed
+        subprocess.run(command, stdin=pipe, stdout=listener, check=True)
+        listener.close()
+        yield
+
+
+@pytest.mark.parametrize(
+    ("bind", "is_reported"),
+    [
+        ("{host}:{port}", True),
+        ("*:{port}", True),
+        ("{host}:1", False),
+        ("203.0.113.7:{port}", False),
+        ("{host}:{port} interface lo", False),
+        ("{host}:{port} namespace blue", False),
+    ],
+)
+def test_only_another_process_on_haproxys_address_is_reported(tmp_path: Path, bind, is_reported) -> None:
+    """This process plays HAProxy, because it listens on the master socket."""
+    with ExitStack() as stack:
+        master = stack.enter_context(socket.create_server(str(tmp_path / "m"), family=socket.AF_UNIX))
+        port = stack.enter_context(socket.create_server((HOST, 0), reuse_port=True)).getsockname()[1]
+        second = stack.enter_context(socket.create_server((HOST, port), reuse_port=True))
+        running = config(bind.format(host=HOST, port=port))
+        find = partial(port_check.find_shared, running, None)
+        assert find(Path(master.getsockname())) == ""
+        stack.enter_context(held_by_another_process(second))
+        assert (f"also listens on port {port}" in find(Path(master.getsockname()))) is is_reported
+        assert find(tmp_path / "no-master") == ""
+
+
+def test_every_user_can_read_that_haproxy_is_full(tmp_path: Path) -> None:
+    write_full_marker(tmp_path / "admin.sock")
+    assert (tmp_path / "admin.sock.full").stat().st_mode & 0o777 == 0o644

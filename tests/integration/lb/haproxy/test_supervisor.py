@@ -327,6 +327,7 @@ async def test_start_is_retried_until_the_program_is_executable(
     assert failures[0].reason == f"cannot start {program}: No such file or directory (see --haproxy-binary)"
     assert open_descriptors() <= before
     program.write_text("#!/bin/sh\nexit 4\n")
+    assert (await Errors(1).of(supervisor))[0].reason.endswith("Permission denied (see --haproxy-binary)")
     program.chmod(0o755)
     assert [record.status for record in await Errors(1).of(supervisor)][:1] == [4]
 

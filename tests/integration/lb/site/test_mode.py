@@ -3,7 +3,9 @@
 import pytest
 
 from gossip.errors import ConfigError
+from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.origin import FileOnDisk
+from lb.haproxy.process.validate import Validator
 from lb.site.load import needs_take_over, prepare_site
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.site.site_harness import NOTHING, OWN, TEMPLATE, Host, on_disk, rendered
@@ -79,3 +81,13 @@ def test_settings_that_would_lose_the_operators_lines_are_rejected(host, file, g
 )
 def test_only_replacing_the_operators_file_is_a_take_over(host, file, given, is_needed):
     assert needs_take_over(*situation(host, file, given)) == is_needed
+
+
+def test_only_a_generated_file_hides_its_password_also_after_a_change_of_the_mode(host):
+    file, settings = ConfigFile(host.config, Validator()), host.settings(start_haproxy=True)
+    host.config.write_text("stats auth admin:secret\n")
+    for mode, permissions in ((GeneratedConfig(settings), 0o640), (InPlaceConfig(settings, b""), 0o644)):
+        host.config.chmod(0o644)
+        mode.protect_passwords(file)
+        file.passwords.hide_in_target()
+        assert host.config.stat().st_mode & 0o777 == permissions

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from gossip.errors import ConfigError
+from lb.haproxy.backend.waiting.script import COPY_NAME
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile, RejectedError
 from lb.haproxy.files.preflight import try_rename
 from lb.haproxy.files.swap import MAX_CONFIG_BYTES
@@ -502,3 +503,39 @@ def test_edit_right_after_the_swap_is_reported(target: Path, monkeypatch: pytest
     monkeypatch.setattr(os, "replace", replace_and_edit)
     with pytest.raises(SwapError, match="right after the update"):
         ConfigFile(target, ACCEPT).swap(NEW)
+
+
+def test_edit_just_before_the_exchange_is_put_back_and_reported(target: Path, monkeypatch) -> None:
+    renameat2 = directories._renameat2
+
+    def edit_and_rename(*arguments):
+        target.write_bytes(b"edited\n")
+        return renameat2(*arguments)
+
+    monkeypatch.setattr(directories, "_renameat2", edit_and_rename)
+    with closing(opened(target)) as file, pytest.raises(SwapError, match="during the update"):
+        file.swap(NEW, may_replace=[OLD])
+    assert target.read_bytes() == b"edited\n"
+
+
+def test_directory_that_is_replaced_during_the_validation_keeps_its_file(tmp_path: Path) -> None:
+    directory, moved = tmp_path / "etc", tmp_path / "moved"
+    directory.mkdir()
+    (directory / "haproxy.cfg").write_bytes(OLD)
+    validator = Validator(("sh", "-c", f"mv {directory} {moved} && ln -s {moved} {directory}", "{file}"))
+    with (
+        closing(opened(directory / "haproxy.cfg", validator)) as file,
+        pytest.raises(SwapError, match="symbolic link"),
+    ):
+        file.swap(NEW)
+    assert (moved / "haproxy.cfg").read_bytes() == OLD
+
+
+def test_script_is_written_only_if_it_is_needed_and_differs(target: Path) -> None:
+    file, script = ConfigFile(target, ACCEPT), target.with_name(COPY_NAME)
+    file.write_script_of(OLD)
+    assert not script.exists()
+    file.write_script_of(f"lua-load {script}".encode())
+    written = last_change(script)
+    file.write_script_of(f"lua-load {script}".encode())
+    assert last_change(script) == written

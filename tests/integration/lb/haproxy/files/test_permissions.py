@@ -13,6 +13,7 @@ import pytest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
+from tests.integration.lb.haproxy.files.config_file_harness import failing
 
 ACCEPT = Validator(("true", "{file}"))
 OLD, NEW = b"old\n", b"new\n"
@@ -162,7 +163,7 @@ def test_generated_file_keeps_its_mode_until_it_has_a_password(target: Path) -> 
     assert stat.S_IMODE(target.stat().st_mode) == 0o640
 
 
-def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target: Path) -> None:
+def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target: Path, caplog) -> None:
     target.chmod(0o644)
     file = ConfigFile(target, ACCEPT)
     file.swap(SECRET)
@@ -170,6 +171,7 @@ def test_user_managed_file_keeps_its_mode_but_its_copies_hide_a_password(target:
     file.save_good(SECRET)
     file.back_up(SECRET, "edited")
     assert readable_by_all(target.parent) == {target.name}
+    assert caplog.messages == []
 
 
 def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None:
@@ -186,10 +188,64 @@ def test_passwords_that_an_earlier_release_left_are_hidden(target: Path) -> None
 def test_file_stays_readable_with_one_warning_while_haproxys_user_is_unknown(target: Path, caplog) -> None:
     file = generated(target, lambda: None)
     file.swap(SECRET)
-    file.passwords.hide_in_target()
-    file.passwords.hide_in_target()
+    for _ in range(2):
+        file.passwords.hide_in_target()
+        assert caplog.messages == ["other users can read a password in haproxy.cfg"]
     assert readable_by_all(target.parent) == {target.name}
-    assert caplog.messages == ["other users can read a password in haproxy.cfg"]
+
+
+@pytest.mark.parametrize(
+    ("content", "mode", "user"),
+    [(OLD, 0o644, None), (SECRET, 0o640, None), (SECRET, 0o644, os.geteuid()), (None, 0o644, None)],
+    ids=["no password", "already hidden", "hidden now", "no file"],
+)
+def test_no_warning_if_others_can_read_no_password(target: Path, caplog, content, mode, user) -> None:
+    file = generated(target, lambda: user)
+    target.chmod(mode)
+    if content is None:
+        target.unlink()
+    else:
+        target.write_bytes(content)
+    file.passwords.hide_in_target()
+    assert caplog.messages == []
+    assert ACCESS_LIST not in (os.listxattr(target) if content else ())
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (None, [(1, 6, -1), (2, 4, TOOL), (4, 4, -1), (16, 4, -1), (32, 0, -1)]),
+        (
+            [(1, 7, -1), (2, 3, TOOL), (4, 5, -1), (16, 6, -1), (32, 4, -1)],
+            [(1, 7, -1), (2, 6, TOOL), (4, 4, -1), (16, 6, -1), (32, 0, -1)],
+        ),
+    ],
+)
+def test_hiding_a_file_only_adds_reading_by_haproxys_user(target: Path, before, after) -> None:
+    set_attribute(target, ACCESS_LIST, access_list(before or [(1, 6, -1), (4, 4, -1), (32, 4, -1)]))
+    with target.open() as file:
+        assert hide_from_others(file.fileno(), reader=TOOL)
+    assert os.getxattr(target, ACCESS_LIST) == access_list(after)
+
+
+@is_root
+@pytest.mark.parametrize(
+    ("owner", "group", "lost", "after"),
+    [
+        (TOOL, 0, "owner", [(1, 6, -1), (2, 6, TOOL), (4, 4, -1), (8, 2, GAMES), (16, 6, -1), (32, 0, -1)]),
+        (0, GAMES, "group", [(1, 6, -1), (4, 0, -1), (8, 6, GAMES), (16, 6, -1), (32, 0, -1)]),
+    ],
+)
+def test_lost_owner_or_group_is_logged_and_keeps_exactly_its_access(
+    target: Path, monkeypatch, caplog, owner, group, lost, after
+) -> None:
+    before = [(1, 6, -1), (4, 4, -1), (8, 2, GAMES), (16, 6, -1), (32, 0, -1)]
+    set_attribute(target, ACCESS_LIST, access_list(before))
+    os.chown(target, owner, group)
+    monkeypatch.setattr(os, "fchown", failing(errno.EPERM))
+    swap(target)
+    assert os.getxattr(target, ACCESS_LIST) == access_list(after)
+    assert [record.lost for record in caplog.records] == [lost]
 
 
 @is_root

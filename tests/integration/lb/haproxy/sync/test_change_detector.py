@@ -8,7 +8,7 @@ from lb.haproxy.files.backups import MAX_COPIES
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.swap import ChangedError
 from lb.haproxy.process.validate import Validator
-from lb.haproxy.sync.change_detector import ChangeDetector, ChangeKind
+from lb.haproxy.sync.change_detector import ChangeDetector, ChangeKind, has_same_user_lines
 from lb.settings.config import LbConfig
 from lb.site.mode import GeneratedConfig, InPlaceConfig
 from tests.integration.lb.log_events import logged
@@ -132,3 +132,8 @@ def test_a_difference_is_shortened_only_above_the_limit():
     half = b"".join(b"%d\n" % number for number in range(edit_backup.MAX_COMPARED_LINES // 2))
     assert edit_backup.compare(half, half) == ()
     assert "too large to compare" in edit_backup.compare(half, half + b"new\n")[0]
+
+
+@pytest.mark.parametrize("files", [(None, MANAGED), (MANAGED, None), (None, b""), (b"", None)])
+def test_a_missing_file_differs_from_every_file(files):
+    assert not has_same_user_lines(*files)

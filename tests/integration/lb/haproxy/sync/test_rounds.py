@@ -134,6 +134,18 @@ async def test_configuration_that_is_in_effect_is_only_recorded(site: HAProxySit
         assert "reload" not in sent
 
 
+async def test_first_change_of_a_run_is_counted_from_the_file_and_hides_a_password(site, caplog) -> None:
+    caplog.set_level("INFO")
+    async with rounds_of(site, is_confirmed=False) as rounds:
+        site.config.chmod(0o644)
+        new = renew_digest(site.content({"a": 1, "b": 2}) + b"# stats auth admin:secret\n")
+        await rounds.apply(new)
+        rounds.target.file.passwords.use_haproxy_user(os.geteuid)  # known only once HAProxy runs
+        await rounds.apply(new)
+    assert [(swap.added, swap.removed) for swap in logged(caplog, "lb.swap")] == [(1, 0)]
+    assert site.config.stat().st_mode & 0o777 == 0o640
+
+
 @pytest.mark.parametrize(("mode", "path"), [(Mode.AUTO, "runtime"), (Mode.RELOAD, "reload")])
 async def test_new_servers_reach_the_worker_the_file_and_the_history(site, caplog, mode, path) -> None:
     caplog.set_level("INFO")
@@ -296,6 +308,7 @@ async def test_failed_reload_rolls_a_generated_file_back(site: HAProxySite, capl
         assert rounds.applier.swaps == 2
         await rounds.run()
         assert rounds.applier.status.blocker is Blocker.REJECTED
+    assert [each.retry_in for each in logged(caplog, "lb.refused")] == [60.0]
     (rollback,) = logged(caplog, "lb.rollback")
     assert (rollback.id, rollback.digest) == (len(rounds.history), parse_config(old).digest)
 

@@ -10,11 +10,12 @@ import pytest
 from lb.haproxy.api.server_table import ServerTable
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
+from lb.haproxy.config.parser import renew_digest
 from lb.haproxy.files.config_file import GOOD_NAME, ConfigFile
 from lb.haproxy.process.validate import Validator
 from lb.haproxy.sync.known_configs import MAX_RECENT
 from lb.haproxy.sync.record_store import WorkerRecordStore
-from lb.haproxy.sync.running_config import MismatchKind, RunningConfig
+from lb.haproxy.sync.running_config import MismatchKind, RunningConfig, WorkerConfig
 from lb.haproxy.sync.worker_record import (
     MANUAL_NAME,
     RECORD_NAME,
@@ -23,6 +24,7 @@ from lb.haproxy.sync.worker_record import (
     started_after_change,
 )
 from lb.policy.view import ServerName, WorkerIdentity
+from tests.integration.lb.haproxy.sync.applier_harness import sync_target
 
 pytestmark = pytest.mark.trio
 WORKER, OTHER_WORKER = WorkerIdentity(7, 100), WorkerIdentity(8, 100)
@@ -95,10 +97,11 @@ async def test_trust_covers_no_edited_file(running, config, edited):
     assert mismatch.kind is MismatchKind.UNTRUSTED
 
 
-async def test_trust_covers_no_other_worker(running, config):
+async def test_trust_covers_no_other_worker(site, running, config):
     await running.trust.record_start(WORKER, config.content)
     mismatch = await running.verify(config, table_with_digest(config, OTHER_WORKER))
     assert mismatch.kind is MismatchKind.UNTRUSTED
+    site.config.write_bytes(config.content)
     assert not await running.trust.establish(config.content, worker=None)
 
 
@@ -125,6 +128,66 @@ async def test_interrupted_update_is_trusted_on_both_sides_but_not_in_a_new_work
     await running.trust.record_start(OTHER_WORKER, b"old")
     assert not await restart().trust.establish(b"new", OTHER_WORKER)
     assert read_record(file).retired == ()
+
+
+async def test_file_without_a_digest_needs_only_trust(running, config):
+    own = parse_config(b"backend web\n")
+    await running.trust.record_start(WORKER, own.content)
+    assert await running.verify(own, table_with_digest(config)) is None
+
+
+async def test_saved_good_file_identifies_the_worker_after_a_restart(running, restart, config):
+    await running.trust.record_start(WORKER, config.content)
+    await running.known.save_as_good(config)
+    found, is_trusted = await restart().track_config(table_with_digest(config))
+    assert (found.content, is_trusted) == (config.content, True)
+
+
+async def test_unknown_digest_is_estimated_only_for_the_recorded_worker(site, running, config):
+    unsaved = parse_config(site.content({"a": 1}))
+    await running.trust.record_start(WORKER, unsaved.content)
+    await running.known.save_as_good(config)
+    assert await running.track_config(table_with_digest(unsaved)) == (config, False)
+    assert await running.track_config(table_with_digest(unsaved, OTHER_WORKER)) is None
+
+
+# --- updates without a reload
+
+
+async def test_trusted_worker_is_found_by_the_digest_of_its_update(running, config):
+    await running.trust.record_start(WORKER, config.content)
+    running.note_update(WORKER, WorkerConfig(config, is_trusted=True))
+    assert await running.track_config(table_with_digest(config)) == (config, True)
+
+
+async def test_untrusted_worker_keeps_its_digest_but_its_update_is_remembered(site, running, config):
+    reached = parse_config(site.content({"a": 1}))
+    running.note_update(WORKER, WorkerConfig(reached, is_trusted=False))
+    assert await running.track_config(table_with_digest(config)) == (reached, False)
+    running.known.remember(config)
+    assert await running.track_config(table_with_digest(config)) == (reached, False)
+
+
+@pytest.mark.parametrize(
+    ("is_trusted", "lines", "is_done"),
+    [(True, b"", True), (True, b"# a comment\n", False), (False, b"# a comment\n", True)],
+)
+async def test_only_a_trusted_worker_is_updated_for_a_new_digest(site, config, is_trusted, lines, is_done):
+    target = sync_target(site)
+    target.running.known.remember(config)
+    if is_trusted:
+        await target.running.trust.record_start(WORKER, config.content)
+    desired = parse_config(renew_digest(config.content + lines))
+    assert (await target.updater.plan(desired, table_with_digest(config))).is_done is is_done
+
+
+async def test_new_server_is_added_while_another_change_awaits_its_reload(site, config):
+    target = sync_target(site)
+    target.running.known.remember(config)
+    desired = parse_config(renew_digest(site.content({"a": 1}).replace(b"global\n", b"global\n nice 3\n")))
+    update = await target.updater.plan(desired, table_with_digest(config))
+    assert (update.change.servers, update.is_done) == ([SERVER], False)
+    assert b"nice 3" not in update.config.content
 
 
 # --- trust from the worker's start time
@@ -233,6 +296,7 @@ async def test_last_good_configuration_is_known_after_a_restart(running, restart
 async def test_last_good_configuration_is_known_although_it_cannot_be_saved(site, running, config, caplog):
     (site.directory / GOOD_NAME).mkdir()
     await running.known.save_as_good(config)
-    assert running.known.good is config
     assert "cannot save" in caplog.messages[-1]
+    await running.known.load_saved_good()
+    assert running.known.good is config
     assert all(GOOD_NAME in record.reason for record in caplog.records)

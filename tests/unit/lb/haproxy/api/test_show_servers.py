@@ -6,6 +6,7 @@ from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.api.show_servers import AdminState, parse_table
 from lb.haproxy.api.worker_mismatch import describe_difference, lacks_servers
 from lb.haproxy.config.parsed_config import ParsedConfig, parse_config
+from lb.haproxy.config.parser import WAIT_NAME
 from lb.policy.view import ServerName
 from tests.unit.lb.haproxy.api.server_rows import row, worker
 
@@ -72,3 +73,8 @@ def test_moved_server_is_lacking_only_if_no_other_server_is_in_rotation() -> Non
     assert not lacks_servers(wanted, worker(row("a", "10.0.0.1", 80), moved))
     assert lacks_servers(wanted, worker(row("a", "10.0.0.1", 80, admin=8), moved))
     assert lacks_servers(wanted, worker(row("a", "10.0.0.1", 80)))
+
+
+def test_backup_server_for_waiting_requests_is_left_out() -> None:
+    found = parse_table(table(row("a", "10.0.0.1", 80), row(WAIT_NAME, "-", 0)))
+    assert [address.name.server for address in found] == ["a"]

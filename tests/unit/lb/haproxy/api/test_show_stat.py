@@ -5,8 +5,9 @@ import trio
 
 from lb.haproxy.api import show_stat
 from lb.haproxy.api.command_socket import HAProxyError
+from lb.haproxy.config.parser import WAIT_NAME
 from lb.policy.health import Health
-from lb.policy.view import AttemptCounters, ServerView, Traffic
+from lb.policy.view import NO_BACKEND, AttemptCounters, BackendView, ServerView, Traffic
 from tests.unit.lb.haproxy.api.views import A, B, row, servers
 
 
@@ -31,6 +32,7 @@ from tests.unit.lb.haproxy.api.views import A, B, row, servers
         (row("DOWN", "L4CON", last_chk="ECONNREFUSED returned by OS"), Traffic.DOWN, Health.REFUSED),
         (row("DOWN", "L4CON", last_chk="No route to host"), Traffic.DOWN, Health.DOWN),
         (row("DOWN", "L4TOUT"), Traffic.DOWN, Health.DOWN),
+        (row("DOWN", "L7STS", last_chk="Database refused"), Traffic.DOWN, Health.DOWN),
     ],
 )
 def test_traffic_and_health_follow_from_the_status_and_the_last_check(columns, traffic, health):
@@ -78,6 +80,7 @@ def test_running_check_keeps_an_earlier_refusal(description, now, health):
     new_server = row("DOWN", "* L4CON")
     found = servers(now, new_server, earlier=earlier)
     assert (found[A].health, found[B].health) == (health, Health.DOWN)
+    assert health is not Health.REFUSED or found[A].check.reason == description
 
 
 def test_response_that_is_not_a_table_is_an_error():
@@ -138,3 +141,27 @@ def test_each_column_reaches_its_field():
 @pytest.mark.parametrize(("cell", "seconds"), [(1500, 1.5), (0, 0), ("", None)])
 def test_response_time_is_in_seconds(cell, seconds):
     assert servers(row("UP", rtime=cell))[A].response_time == seconds
+
+
+def parse_counters(*rows):
+    header = "# pxname,svname,type,stot,hrsp_3xx,hrsp_4xx,hrsp_5xx,status,scur"
+    return trio.run(show_stat.parse, "\n".join((header, *(f"{each},UP,0" for each in rows))))
+
+
+def test_only_http_backends_have_counters_and_a_frontend_is_not_a_server():
+    found, backends = parse_counters(
+        "www,FRONTEND,0,90,4,30,9", "web,BACKEND,1,50,1,10,2", "db,BACKEND,1,5,,,"
+    )
+    assert (found, backends.keys()) == ({}, {"web", NO_BACKEND})
+    assert backends[NO_BACKEND] == BackendView(30, 7, started=90, client_errors=20, redirects=3)
+
+
+def test_backend_that_counts_ahead_of_its_frontend_causes_no_negative_count():
+    _, backends = parse_counters("www,FRONTEND,0,0,0,0,0", "web,BACKEND,1,3,1,1,1")
+    assert backends[NO_BACKEND] == BackendView()
+
+
+def test_response_to_a_request_that_has_waited_counts_once():
+    _, backends = parse_counters("web,BACKEND,1,12,2,4,6", f"web,{WAIT_NAME},2,6,1,2,3")
+    web = backends["web"]
+    assert (web.responses, web.redirects, web.client_errors, web.errors) == (6, 1, 2, 3)

@@ -24,3 +24,12 @@ def test_a_readable_file_counts_only_by_its_content(tmp_path, copies):
     first = digest_after_writing(path, b"first" * copies)
     assert digest_after_writing(path, b"second" * copies) != first
     assert digest_after_writing(path, b"first" * copies) == first
+
+
+def test_a_file_that_is_written_again_within_one_timestamp_is_noticed(tmp_path):
+    path = tmp_path / "shop.pem"
+    path.write_bytes(b"first")
+    stamps = stamps_of([path])
+    first = _digest(stamps)
+    path.write_bytes(b"other")
+    assert _digest(stamps) != first

@@ -3,6 +3,7 @@
 import pytest
 
 from lb.haproxy.api.runtime_commands import NewServer, ServerChange, commands
+from lb.haproxy.backend.waiting.script import NO_SERVER_RULE
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import ServerAddress, configured_servers
 from lb.haproxy.sync import runtime_or_reload
@@ -261,3 +262,9 @@ def test_new_servers_wait_for_the_reload_only_if_they_replace_own_lines(before, 
     )
     content = with_servers_of(rendered(wanted, "a").encode(), rendered(running).encode())
     assert {place.name.server for place in configured_servers(content)} == expected
+
+
+@pytest.mark.parametrize(("rule", "starts_down"), [("", False), (f"    {NO_SERVER_RULE}\n", True)])
+def test_first_server_must_pass_a_check_only_if_requests_can_wait(rule, starts_down):
+    change = find_change(file(more=rule), file("a 10.0.0.1:80 check", more=rule))
+    assert ("health down" in ";".join(commands(change, serving=()))) is starts_down
