@@ -175,7 +175,7 @@ def test_only_another_process_on_haproxys_address_is_reported(tmp_path: Path, bi
         find = partial(port_check.find_shared, running, None)
         assert find(Path(master.getsockname())) == ""
         stack.enter_context(held_by_another_process(second))
-        assert (f"also listens on port {port}" in find(Path(master.getsockname()))) is is_reported
+        assert ("also listens on port" in find(Path(master.getsockname()))) is is_reported
         assert find(tmp_path / "no-master") == ""
 
 

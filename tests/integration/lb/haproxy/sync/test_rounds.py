@@ -27,7 +27,14 @@ from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_record import read_record
 from lb.policy.view import ServerName
-from tests.integration.lb.haproxy.sync.applier_harness import delay_reloads, desired, drained, mode_of
+from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.integration.lb.haproxy.sync.applier_harness import (
+    delay_reloads,
+    desired,
+    drained,
+    mode_of,
+    sync_target,
+)
 from tests.integration.lb.haproxy.sync.external_changes_harness import command
 from tests.integration.lb.haproxy.sync.runtime_update_harness import names
 from tests.integration.lb.log_events import logged, messages
@@ -269,6 +276,13 @@ async def test_rejected_file_changes_nothing_and_is_retried_with_backoff(site: H
     assert refused[0].reason.startswith("configuration rejected: ")
     assert refused[0].digest == parse_config(bad).digest
     assert caplog.messages.count("haproxy is running the desired configuration") == 1
+
+
+async def test_full_disk_is_retried_after_a_second_and_not_like_a_rejection(site, monkeypatch) -> None:
+    with closing(ConfigFile(site.config, ACCEPT_ALL)) as file:
+        file.open()
+        monkeypatch.setattr(os, "fsync", failing(errno.ENOSPC))
+        assert await Rounds(site, sync_target(site, file), SETTINGS).apply(site.content({"a": 1})) == 1.0
 
 
 async def test_listener_that_cannot_be_bound_costs_no_reload(site: HAProxySite, sent) -> None:

@@ -24,7 +24,8 @@ from lb.haproxy.sync.worker_record import (
     started_after_change,
 )
 from lb.policy.view import ServerName, WorkerIdentity
-from tests.integration.lb.haproxy.sync.applier_harness import sync_target
+from tests.integration.lb.haproxy.sync.applier_harness import applying, sync_target
+from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.trio
 WORKER, OTHER_WORKER = WorkerIdentity(7, 100), WorkerIdentity(8, 100)
@@ -97,11 +98,10 @@ async def test_trust_covers_no_edited_file(running, config, edited):
     assert mismatch.kind is MismatchKind.UNTRUSTED
 
 
-async def test_trust_covers_no_other_worker(site, running, config):
+async def test_trust_covers_no_other_worker(running, config):
     await running.trust.record_start(WORKER, config.content)
     mismatch = await running.verify(config, table_with_digest(config, OTHER_WORKER))
     assert mismatch.kind is MismatchKind.UNTRUSTED
-    site.config.write_bytes(config.content)
     assert not await running.trust.establish(config.content, worker=None)
 
 
@@ -291,6 +291,13 @@ async def test_last_good_configuration_is_known_after_a_restart(running, restart
     await restart().known.save_as_good(config)
     await running.known.load_saved_good()
     assert running.known.good.content == config.content
+
+
+async def test_applier_knows_the_last_good_configuration_before_any_round(site, running, config):
+    await running.known.save_as_good(config)
+    async with applying(site) as applier:
+        await eventually_async(lambda: applier.running is not None)
+        assert applier.running.content == config.content
 
 
 async def test_last_good_configuration_is_known_although_it_cannot_be_saved(site, running, config, caplog):
