@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lb.haproxy.api.server_table import ServerTable
+from lb.haproxy.api.server_table import ServerTable, _parse_backends
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
@@ -23,9 +23,12 @@ from lb.haproxy.sync.worker_record import (
     read_record,
     started_after_change,
 )
+from lb.policy.holds import WantedStates
 from lb.policy.view import ServerName, WorkerIdentity
 from tests.integration.lb.haproxy.sync.applier_harness import applying, sync_target
+from tests.support.real_haproxy import HOST
 from tests.support.waiting import eventually_async
+from tests.unit.lb.haproxy.api.server_rows import row
 
 pytestmark = pytest.mark.trio
 WORKER, OTHER_WORKER = WorkerIdentity(7, 100), WorkerIdentity(8, 100)
@@ -61,10 +64,10 @@ def edited(config):
     return parse_config(config.content + b"# edited\n")
 
 
-def table_with_digest(config, worker=WORKER):
-    """Return the response of a worker that reports the digest of `config`, and has no servers."""
+def table_with_digest(config, worker=WORKER, rows=""):
+    """Return the response of a worker that reports the digest of `config`, and has the server `rows`."""
     head = f"Pid: {worker.pid}\nStart_time_sec: {worker.started}\n{config.digest_variable}={config.digest}\n"
-    return ServerTable(head, {}, None)
+    return ServerTable(head, _parse_backends([rows], {}), None)
 
 
 # --- trust
@@ -188,6 +191,21 @@ async def test_new_server_is_added_while_another_change_awaits_its_reload(site, 
     update = await target.updater.plan(desired, table_with_digest(config))
     assert (update.change.servers, update.is_done) == ([SERVER], False)
     assert b"nice 3" not in update.config.content
+
+
+async def test_untrusted_worker_keeps_a_server_that_only_the_desired_file_lists(site, config):
+    target = sync_target(site)
+    target.running.known.remember(config)
+    table = table_with_digest(config, rows=f"{row('a', HOST, 1)}\n")
+    assert (await target.updater.plan(parse_config(site.content({"a": 1})), table)).is_done
+
+
+async def test_kept_server_whose_line_a_restart_has_forgotten_needs_no_update(site, config):
+    target = sync_target(site)
+    target.running.known.remember(config)
+    target.admin_states.want(WantedStates(kept=frozenset({SERVER})))
+    table = table_with_digest(config, rows=f"{row('a', HOST, 1)}\n")
+    assert (await target.updater.plan(config, table)).is_done
 
 
 # --- trust from the worker's start time
