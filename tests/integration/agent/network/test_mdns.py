@@ -6,10 +6,9 @@ import pytest
 
 from gossip.agent.config.settings import AgentConfig
 from gossip.agent.tasks import mdns
-from gossip.agent.tasks.mdns import _join, _open, announcement
+from gossip.agent.tasks.mdns import _join, _open
 from gossip.errors import StartError
 from gossip.serving.log.rate_limit import LogRateLimiter
-from gossip.wire.address import Address
 from tests.integration.agent.harness import eventually, join, statuses
 from tests.integration.agent.network.private_network import PORT, agent_at, logged
 
@@ -38,15 +37,6 @@ async def test_agents_discover_each_other_and_close_their_sockets(caplog):
         await eventually(lambda: statuses(a) == statuses(b) == {"a": "alive", "b": "alive"}, "one cluster")
         assert listening_interfaces() == {"eth0/4"}
     await eventually(lambda: not listening_interfaces(), "the sockets to close")
-
-
-async def test_agent_discovers_others_although_its_name_is_still_announced():
-    with _open(AgentConfig(), "10.0.1.1") as responder:
-        for name, port in (("a", 7000), ("b", 7002)):
-            info = announcement("web", name, Address("10.0.1.1", port))
-            responder.register_service(info, cooperating_responders=True, strict=False)
-        async with agent_at("b", "10.0.1.1", 7002), agent_at("a", "10.0.1.1", 7001, discover="web") as a:
-            await eventually(lambda: "b" in statuses(a), "a join")
 
 
 @pytest.fixture

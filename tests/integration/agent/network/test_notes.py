@@ -34,10 +34,10 @@ async def balancer(host, ports=(), texts=()):
 
 
 async def notes(agent):
-    """Return the agent's notes, and the whole seconds that they took."""
+    """Return the agent's notes, and the seconds that they took, to a tenth."""
     start = trio.current_time()
     texts = (await show_notes(agent, None)).texts
-    return texts, round(trio.current_time() - start)
+    return texts, round(trio.current_time() - start, 1)
 
 
 async def test_only_live_load_balancers_are_queried_and_waited_for(autojump_clock):
