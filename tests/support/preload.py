@@ -3,6 +3,9 @@
 import gc
 from importlib import import_module
 
+from lb.haproxy.render.renderer import default_template
+from lb.haproxy.render.sandbox import compile_template
+
 for name in (
     "gossip.serving.http_server",
     "gossip.agent.http.app",
@@ -25,5 +28,6 @@ for name in (
     "tests.support.site",
 ):
     import_module(name)
+compile_template(default_template())  # the result is cached, and each gossip-lb needs it
 gc.collect()
 gc.freeze()  # otherwise garbage collection in the forked programs would write to shared memory pages
