@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-RELEASE = "0.11.0"
+RELEASE = "0.12.0"
 VERSION_FILE = "version.txt"
 """The file next to this module that stores the version in packages and images, which have no Git repository.
 """
