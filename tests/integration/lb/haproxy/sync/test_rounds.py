@@ -145,8 +145,10 @@ async def test_first_change_of_a_run_is_counted_from_the_file_and_hides_a_passwo
     caplog.set_level("INFO")
     async with rounds_of(site, is_confirmed=False) as rounds:
         site.config.chmod(0o644)
+        rounds.target.file.passwords.use_haproxy_user(lambda: None)
         new = renew_digest(site.content({"a": 1, "b": 2}) + b"# stats auth admin:secret\n")
         await rounds.apply(new)
+        assert site.config.stat().st_mode & 0o777 == 0o644
         rounds.target.file.passwords.use_haproxy_user(os.geteuid)  # known only once HAProxy runs
         await rounds.apply(new)
     assert [(swap.added, swap.removed) for swap in logged(caplog, "lb.swap")] == [(1, 0)]
@@ -201,8 +203,10 @@ async def test_worker_in_which_an_update_failed_is_not_trusted_until_a_reload(
         observed = await rounds.target.observe(parse_config(old), SETTINGS)
         assert (observed.mismatch.kind, observed.update) == (MismatchKind.BROKEN, None)
         rounds.applier.reconfigure(SETTINGS)
+        caplog.set_level("INFO")
         await rounds.run()
         await rounds.assert_in_effect(new)
+    assert [swap.added for swap in logged(caplog, "lb.swap")] == [1], "counted from the worker's file"
 
 
 async def test_worker_that_may_have_read_another_file_is_reloaded_once(site, monkeypatch, sent) -> None:
@@ -350,16 +354,20 @@ async def test_unreachable_haproxy_is_no_rejection_and_the_file_stays_current(si
 
 
 async def test_commands_that_haproxy_has_dropped_are_noticed_and_a_reload_follows(site, monkeypatch) -> None:
-    ask, new = CommandSocket.ask, site.content({"a": 2})
+    ask, new, records = CommandSocket.ask, site.content({"a": 2}), []
 
     async def drop_moves(commands: CommandSocket, line: str, *more, **named) -> str:
-        return "" if " addr " in line else await ask(commands, line, *more, **named)
+        if " addr " not in line:
+            return await ask(commands, line, *more, **named)
+        records.append(read_record(rounds.target.file))
+        return ""
 
     monkeypatch.setattr(CommandSocket, "ask", drop_moves)
     async with rounds_of(site) as rounds:
         await rounds.apply(new)
         await rounds.assert_in_effect(new)
         assert [entry for entry in rounds.history if entry[2]] == [(new, "changed", True)]
+    assert records[0].trusts(records[0].worker, new), "a crash during the commands needs no reload"
 
 
 async def test_worker_of_another_process_gets_new_servers_but_is_not_trusted_for_it(
@@ -370,8 +378,11 @@ async def test_worker_of_another_process_gets_new_servers_but_is_not_trusted_for
         delay_reloads(rounds.applier)
         await site.haproxy.master.reload(trio.current_time() + 20)
         await site.haproxy.wait_ready()
+        await command(site, f"experimental-mode on;add server web/own {HOST}:9;enable server web/own")
         await rounds.apply(site.content({"a": 1, "b": 2}))
-        assert await names(site) == {"a", "b"}
+        assert await names(site) == {"a", "b", "own"}
+        await rounds.apply(site.content({"a": 1, "c": 3}))
+        assert await names(site) - set(await drained(site)) == {"a", "c", "own"}
         assert rounds.applier.status.blocker is Blocker.RECENT_RELOAD
         assert rounds.target.file.read_good() == site.content({"a": 1})
         assert read_record(rounds.target.file).coming == ""
