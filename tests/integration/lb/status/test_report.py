@@ -94,11 +94,13 @@ async def test_each_backend_has_its_own_facts_and_notes(site, monkeypatch):
                 assert notes_of(status) == expected
 
         query = QueryRequest(name=HOST_HEALTH, payload=NOTES, wants_acks=False, timeout=TIMEOUT)
-        (response,) = await host.queries.collect(query, 1)
-        ports, texts = decode_notes(response.payload)
-        assert ports == [closed]
-        assert any("broken on a: the health check GET /up gets status 500" in text for text in texts)
-        assert not any("closed on a" in text for text in texts)
+        async for attempt in Retry():
+            with attempt:
+                (response,) = await host.queries.collect(query, 1)
+                ports, texts = decode_notes(response.payload)
+                assert ports == [closed]
+                assert any("broken on a: the health check GET /up gets status 500" in text for text in texts)
+                assert not any("closed on a" in text for text in texts)
 
         await request(site, "/v1/drain/a", "POST")
         async for attempt in Retry():
