@@ -154,7 +154,7 @@ def _run(
     """Print the result for each mutant, and return how many were killed."""
     if not mutants:
         return 0
-    coverage = CoverageMap(files, test_files, jobs)
+    coverage = CoverageMap(files, test_files)
     plans = {location: _plan(location, coverage, budget) for location in set(map(_location, mutants))}
     needed_files = sorted({file_of(test) for plan in plans.values() for test in plan.tests})
     # One job takes all mutants of a function, because the same few tests usually kill them.

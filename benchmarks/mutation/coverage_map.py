@@ -4,6 +4,7 @@ A test file is recorded again only when it changes. If a statement is newer than
 that executed its function count instead. If the function is also new, those that executed its module count.
 """
 
+import os
 import pickle
 import shutil
 import sys
@@ -20,7 +21,7 @@ from benchmarks.mutation.probes import MAX_PROBES, Location, instrument
 from benchmarks.mutation.sandbox import STATE, Sandbox
 
 _MAP = STATE / "map"
-RECORDERS_PER_JOB = 4
+RECORDERS = 4 * len(os.sched_getaffinity(0))
 """Most tests wait for other processes, so several test files are recorded on each core."""
 
 
@@ -39,7 +40,7 @@ def is_product(file: str) -> bool:
 class CoverageMap:
     """The map for `test_files`. Creating it runs the files that have no current record."""
 
-    def __init__(self, files: Mapping[str, bytes], test_files: Sequence[str], jobs: int) -> None:
+    def __init__(self, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
         self._probes: dict[Location, int] = _load("probes") or {}
         if len(self._probes) > MAX_PROBES // 2:  # the probes of deleted statements accumulate
             shutil.rmtree(_MAP)
@@ -52,7 +53,7 @@ class CoverageMap:
             if record and record.checksum == zlib.crc32(files[file]):
                 self._records[file] = record
         if missing := [file for file in test_files if file not in self._records]:
-            self._record(files, missing, RECORDERS_PER_JOB * jobs)
+            self._record(files, missing)
         self._numbers: dict[Location, list[int]] = defaultdict(list)
         for location, number in self._probes.items():
             for scope in _scopes(location):
@@ -70,9 +71,9 @@ class CoverageMap:
         """Return whether the statement runs before any test does, for example to compute a constant."""
         return any(self._import_hits >> number & 1 for number in self._numbers.get(location, ()))
 
-    def _record(self, files: Mapping[str, bytes], test_files: Sequence[str], recorders: int) -> None:
+    def _record(self, files: Mapping[str, bytes], test_files: Sequence[str]) -> None:
         sandbox = Sandbox("instrumented", {**files, **self._instrumented(files)})
-        shares = [test_files[first::recorders] for first in range(min(recorders, len(test_files)))]
+        shares = [test_files[first::RECORDERS] for first in range(min(RECORDERS, len(test_files)))]
         with ThreadPoolExecutor(len(shares)) as pool:
             list(pool.map(lambda share: self._record_share(sandbox, files, share), shares))
 

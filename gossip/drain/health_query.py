@@ -74,7 +74,7 @@ def encode_health(lines: Iterable[HealthLine]) -> bytes:
     for position, line in enumerate(ordered):
         omitted = f"{len(ordered) - position} more; run 'gossip-lb status' on the load balancer"
         last_line = _encode(line.severity, omitted)
-        # Keep room for the next count. That line is no longer, because no later severity has a longer name.
+        # Keep room for the next count. It fits in this room, because no later severity has a longer name.
         if len(response) + len(_encode(*line)) + len(last_line) > MAX_RESPONSE_BYTES:
             return response + last_line
         response += _encode(*line)

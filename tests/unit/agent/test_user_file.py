@@ -9,6 +9,7 @@ from itertools import count
 import pytest
 
 from gossip.agent.state.user_file import update_file, write_in_place
+from tests.integration.lb.haproxy.files.config_file_harness import failing
 
 
 @pytest.mark.parametrize("failing_call", range(5))
@@ -63,10 +64,7 @@ def test_failing_disk_is_no_reason_to_write_in_place(tmp_path, monkeypatch):
     path = tmp_path / "file"
     path.write_bytes(b"old")
 
-    def fail(*_arguments):
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
-    monkeypatch.setattr(os, "replace", fail)
+    monkeypatch.setattr(os, "replace", failing(errno.EIO))
     with pytest.raises(OSError, match="Input/output error"):
         update_file(path, b"new")
     assert path.read_bytes() == b"old"
@@ -91,10 +89,7 @@ def test_error_that_only_fsync_reports_leaves_the_old_content(tmp_path, monkeypa
     path = tmp_path / "file"
     path.write_bytes(b"old")
 
-    def fail(_fd):
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-
-    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr(os, "fsync", failing(errno.EIO))
     with pytest.raises(OSError, match="Input/output error"):
         write(path, b"new")
     assert path.read_bytes() == b"old"
@@ -111,10 +106,7 @@ def test_own_file_keeps_its_mode_without_chown_which_a_system_call_filter_may_fo
 def test_file_is_created_and_replaced_on_a_file_system_without_modes(tmp_path, monkeypatch):
     path = tmp_path / "file"
 
-    def fail(*_arguments):
-        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
-
-    monkeypatch.setattr(os, "fchmod", fail)
+    monkeypatch.setattr(os, "fchmod", failing(errno.EPERM))
     for content in (b"old", b"new"):
         update_file(path, content)
         assert path.read_bytes() == content
