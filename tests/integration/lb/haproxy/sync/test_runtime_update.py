@@ -11,6 +11,7 @@ import trio
 
 from lb.demo.load import ClientConnection, Load, LoadTarget
 from lb.haproxy.api.client import HAProxy
+from lb.haproxy.api.command_socket import HAProxyError
 from lb.haproxy.backend.old_worker_routing import MAP
 from lb.haproxy.config.parsed_config import parse_config
 from lb.haproxy.config.parser import renew_digest
@@ -179,6 +180,40 @@ async def test_removed_server_finishes_its_request_before_it_is_deleted(site: HA
             await eventually_async(lambda: _has_only(site, "b"))
         assert load.tally.failures == {}
         assert load.tally.sent == 1
+
+
+async def test_every_request_is_served_between_the_commands_that_replace_all_servers(site) -> None:
+    admin, path, served_by = site.sockets.admin, site.directory / "r.sock", []
+
+    async def relay(client: trio.SocketStream) -> None:
+        line = await client.receive_some()
+        response = await forward(line, admin)
+        if b"set server" in line:
+            served_by.append(await Client(site).get())
+        await client.send_all(response)
+
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content({"b": ports["b"]})
+        async with site.running(old), serving_unix(path, relay):
+            runtime = HAProxy(msgspec.structs.replace(site.sockets, admin=path)).runtime
+            change = runtime_or_reload.find_change(parse_config(old), parse_config(new))
+            await runtime.change_servers(change, await runtime.table())
+    assert set(served_by) <= {"a", "b"}
+    assert served_by[-1] == "b"
+
+
+async def test_removed_server_is_drained_although_haproxy_refuses_a_new_server(site: HAProxySite) -> None:
+    async with web_servers("a", "b") as ports:
+        old, new = site.content(ports), site.content({"a": ports["a"], "c": ports["b"]})
+        change = runtime_or_reload.find_change(parse_config(old), parse_config(new))
+        refused = msgspec.structs.replace(change.added[0], options=("no-such-option",))
+        async with site.running(old):
+            runtime = site.haproxy.runtime
+            with pytest.raises(HAProxyError, match="refused to change its servers"):
+                await runtime.change_servers(
+                    msgspec.structs.replace(change, added=(refused,)), await runtime.table()
+                )
+            assert await drained(site) == ["b"]
 
 
 async def test_server_in_maintenance_is_removed_without_a_reload(site: HAProxySite, caplog) -> None:
