@@ -8,8 +8,8 @@ a *backlog* once it has grown by several seconds' worth of the server's requests
 Two healthy servers look the same, and need more evidence:
 
 - A new server may be warming up. It has a backlog only once its clients are about to give up.
-- With affinity or a page cookie, long polls or slow uploads can gather on one server. Its responses
-  must be late too.
+- With affinity or a page cookie, long polls or slow uploads can gather on one server. Its pile must keep
+  growing while its responses are late. A pile of long polls stops growing when the first of them ends.
 """
 
 from collections.abc import Sequence
@@ -70,7 +70,11 @@ def update_piles(backend: Backend, now: float) -> None:
 def _grown(pile: Pile, record: ServerRecord, backend: Backend, now: float) -> Pile:
     tally = pile.tally.plus(record.latest, backend.latest - record.latest)
     pile = replace(pile, tally=tally, highest=max(pile.highest, record.waiting))
-    if pile.at_response is not None or not record.has_served:
+    if not record.has_served:
+        return pile
+    if _may_gather(backend.rules) and not _responds_late(record):
+        return replace(pile, at_response=None)
+    if pile.at_response is not None:
         return pile
     return replace(pile, at_response=record.waiting) if _size(pile, record, now) >= EARLY_SIZE else pile
 
@@ -82,7 +86,7 @@ def _size(pile: Pile, record: ServerRecord, now: float) -> float:
     return seconds_behind / (PROBATION_BACKLOG_TIME if record.state is State.PROBATION else BACKLOG_TIME)
 
 
-def find_backlog(record: ServerRecord, rules: BackendRules, now: float) -> Evidence | None:
+def find_backlog(record: ServerRecord, now: float) -> Evidence | None:
     """Return the evidence of a backlog, in which the requests that have piled up count as failed."""
     pile = record.history.pile
     if pile is None or pile.at_response is None:
@@ -94,12 +98,13 @@ def find_backlog(record: ServerRecord, rules: BackendRules, now: float) -> Evide
         return None
     if _may_be_warming_up(record, pile, now):
         return None
-    may_gather = rules.affinity is not Affinity.NONE or rules.has_page_cookie
-    if may_gather and not _responds_late(record):
-        return None
     has_working_peers = tally.peers.total - tally.peers.failed >= MIN_BACKLOG
     own = tally.own + Attempts(growth, growth)
     return Evidence(Change.FALLS_BEHIND, tally.since, own, tally.peers) if has_working_peers else None
+
+
+def _may_gather(rules: BackendRules) -> bool:
+    return rules.affinity is not Affinity.NONE or rules.has_page_cookie
 
 
 def _responds_late(record: ServerRecord) -> bool:

@@ -75,9 +75,8 @@ class EjectionRound:
                 update_tallies(record, self._backend, self._now)
             if self._now >= record.until and record.state is not State.EJECTED:
                 yield self._expire(record)
-        rules = self._backend.rules
         self._behind = {
-            each: found for each in self._backend.troubled if (found := find_backlog(each, rules, self._now))
+            each: found for each in self._backend.troubled if (found := find_backlog(each, self._now))
         }
         self._failing = self._behind | find_evidence(self._backend, self._now)
         for record, experiment in list(self._ejected.items()):

@@ -20,7 +20,7 @@ class MixedSite(Site):
 
     def __init__(self, earlier_responses=0, **rules):
         self.slow = {}  # by server: the seconds that each of five more requests a second takes
-        self.ordinary = {}  # by server, instead of QUICK
+        self.ordinary = {}  # by server, instead of QUICK; None for no requests
         self._open, self._averages = [], {}
         super().__init__(2)
         self.rules = {"web": BackendRules(**rules)}
@@ -81,6 +81,25 @@ def test_slow_requests_that_gather_on_one_server_are_no_backlog(earlier_response
     site = MixedSite(earlier_responses, **rules)
     site.slow = {"a": seconds}
     assert site.warnings(70) == set()
+
+
+@pytest.mark.parametrize("quick_seconds", range(1, 6))
+def test_gathered_long_polls_are_no_backlog_if_quick_requests_are_rare(quick_seconds):
+    site = MixedSite(20, affinity=Affinity.SESSION)
+    site.slow = {"a": 6}
+    site.run(quick_seconds)
+    site.ordinary = {"a": None}
+    assert site.warnings(30) == set()
+
+
+def test_one_slow_page_among_gathered_long_polls_is_forgotten_at_the_next_quick_response():
+    site = MixedSite(20, affinity=Affinity.SESSION)
+    site.slow = {"a": 12}
+    site.run(2)
+    for seconds, duration in (0.2, 2), (2, None), (1, QUICK):
+        site.ordinary = {"a": duration}
+        site.run(seconds)
+    assert site.warnings(30) == set()
 
 
 @each_age
