@@ -72,12 +72,16 @@ def test_check_says_why_haproxy_cfg_cannot_be_read(drill):
 
 
 @pytest.mark.soak
-def test_a_scanner_adds_one_line(drill):
+def test_a_scanner_shows_in_the_traffic_but_adds_no_note(drill):
     drill.start(hosts=1)
     for load in (drill.visit(drill.lb.address), drill.visit(path="/wp/login.php")):
         load.wait_for(20)
-    first, note, third, *_ = drill.lb.output("gossip-lb status").splitlines()
-    assert [line.split()[0] for line in (first, note, third)] == ["OK:", "note:", "state:"]
+    for attempt in Retry():
+        with attempt:
+            status = drill.lb.output("gossip-lb status")
+            assert "of the recent responses were 4xx" in status
+            assert "404, because no route has their host and path" in " ".join(status.split())
+    assert [line.split()[0] for line in status.splitlines()[:2]] == ["OK:", "state:"]
 
 
 @pytest.mark.soak
