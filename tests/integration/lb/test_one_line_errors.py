@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from lb.cli import run
-from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.support.file_errors import failing
 
 COMMANDS = ("run", "check", "unmark", "stop-haproxy", "status")  # `status` represents all API clients
 MARKED = b"""defaults

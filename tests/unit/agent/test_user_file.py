@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from gossip.agent.state.user_file import update_file, write_in_place
-from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.support.file_errors import failing
 
 
 @pytest.mark.parametrize("failing_call", range(5))

@@ -14,7 +14,7 @@ from lb.haproxy.api.reload_state import EMPTY_STATE
 from lb.haproxy.api.show_servers import AdminState
 from lb.haproxy.config.parsed_config import parse_config
 from lb.policy.view import ServerName
-from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.support.file_errors import failing
 from tests.support.real_haproxy import HOST, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 

@@ -21,7 +21,7 @@ from lb.haproxy.files.swap import MAX_CONFIG_BYTES
 from lb.haproxy.process.validate import Validator
 from lb.state_files import directory as directories
 from lb.state_files.directory import SwapError
-from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.support.file_errors import failing
 from tests.support.paths import ROOT
 
 ACCEPT = Validator(("true", "{file}"))

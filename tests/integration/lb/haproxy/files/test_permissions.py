@@ -13,7 +13,7 @@ import pytest
 from lb.haproxy.files.config_file import ConfigFile
 from lb.haproxy.files.permissions import ACCESS_LIST, copy_permissions, hide_from_others
 from lb.haproxy.process.validate import Validator
-from tests.integration.lb.haproxy.files.config_file_harness import failing
+from tests.support.file_errors import failing
 
 ACCEPT = Validator(("true", "{file}"))
 OLD, NEW = b"old\n", b"new\n"

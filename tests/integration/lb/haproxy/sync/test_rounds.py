@@ -27,7 +27,6 @@ from lb.haproxy.sync.status import Blocker, SyncStatus
 from lb.haproxy.sync.target import SyncTarget
 from lb.haproxy.sync.worker_record import read_record
 from lb.policy.view import ServerName
-from tests.integration.lb.haproxy.files.config_file_harness import failing
 from tests.integration.lb.haproxy.sync.applier_harness import (
     delay_reloads,
     desired,
@@ -38,6 +37,7 @@ from tests.integration.lb.haproxy.sync.applier_harness import (
 from tests.integration.lb.haproxy.sync.external_changes_harness import command
 from tests.integration.lb.haproxy.sync.runtime_update_harness import names
 from tests.integration.lb.log_events import logged, messages
+from tests.support.file_errors import failing
 from tests.support.real_haproxy import HOST, Gate, HAProxySite, web_servers
 from tests.support.waiting import eventually_async
 
