@@ -183,6 +183,8 @@ OTHERS = {
     "slow-page-with-prefix": Row(StandIn("slow_with_prefix"), is_quick=False, **STRIPPED),
     "cold-cache": Row(StandIn("fills_its_cache"), **WARMING),
     "gathered-uploads": Row(PLAIN, slow_traffic=gathered_uploads, **GATHERED),
+    # Among four hosts, the server with the long polls gets a quick request only every few seconds.
+    "gathered-polls-and-rare-pages": Row(PLAIN, hosts=4, slow_traffic=gathered_polls, **GATHERED),
     "polls-begin": Row(PLAIN, visits=1, slow_traffic=polls, hardest=Case(Event.JOIN), is_quick=False),
     "directory-of-authorities": Row(
         PLAIN,
