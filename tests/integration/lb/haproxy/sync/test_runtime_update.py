@@ -216,6 +216,20 @@ async def test_removed_server_is_drained_although_haproxy_refuses_a_new_server(s
             assert await drained(site) == ["b"]
 
 
+async def test_last_server_keeps_serving_if_haproxy_refuses_its_successor(site: HAProxySite) -> None:
+    async with web_servers("a", "b") as ports:
+        old, new = site.content({"a": ports["a"]}), site.content({"b": ports["b"]})
+        change = runtime_or_reload.find_change(parse_config(old), parse_config(new))
+        refused = msgspec.structs.replace(change.added[0], options=("no-such-option",))
+        async with site.running(old):
+            runtime = site.haproxy.runtime
+            with pytest.raises(HAProxyError, match="refused to change its servers"):
+                await runtime.change_servers(
+                    msgspec.structs.replace(change, added=(refused,)), await runtime.table()
+                )
+            assert await Client(site).get() == "a"
+
+
 async def test_server_in_maintenance_is_removed_without_a_reload(site: HAProxySite, caplog) -> None:
     caplog.set_level("INFO")
     async with web_servers("a", "b") as ports:
