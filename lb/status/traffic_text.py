@@ -12,7 +12,7 @@ MIN_OWN_RESPONSES = 3
 MIN_FOR_CAVEAT, NEARLY_ALL = 10, 0.9
 _OWN_RESPONSES: dict[str, str] = {
     OwnResponse.DENIED: "denied or rate-limited by a rule",
-    OwnResponse.OTHER_4XX: "got another 4xx, as for a missing password or an invalid request",
+    OwnResponse.OTHER_4XX: "got another 4xx, as for a TCP health check, a missing password or a bad request",
     OwnResponse.REDIRECTED: "redirected",
     OwnResponse.UNROUTED: "got 404, because no route has their host and path",
     OwnResponse.NO_SERVER: "failed without reaching a server",

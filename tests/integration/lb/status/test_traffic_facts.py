@@ -3,11 +3,12 @@
 from collections import Counter
 
 import pytest
+import trio
 
 from lb.policy.view import NO_BACKEND
 from tests.integration.lb.run_harness import balancing
 from tests.integration.lb.user_config_harness import FLAGS, get, write
-from tests.support.real_haproxy import web_servers
+from tests.support.real_haproxy import HOST, web_servers
 from tests.support.waiting import Retry, eventually_async
 
 pytestmark = pytest.mark.haproxy
@@ -52,3 +53,17 @@ async def test_responses_are_counted_by_class_and_origin_across_a_reload(site):
                 await get(site)
                 [server] = (await scene.balancer._control_plane._reporter.read()).servers
                 assert server.recent_traffic.response_time >= 0.02
+
+
+@pytest.mark.trio
+async def test_status_says_that_a_tcp_health_check_of_haproxy_counts_as_a_4xx(site):
+    """The image's own health check connects to HAProxy without a request, so its site has these 4xx."""
+    write(site)
+    async with web_servers("a") as ports, balancing(site, **FLAGS) as scene:
+        await scene.join_server("a", ports["a"])
+        await scene.runs("a")
+        async for attempt in Retry():
+            with attempt:
+                await (await trio.open_tcp_stream(HOST, site.port)).aclose()
+                status = await scene.balancer._control_plane._reporter.read()
+                assert "TCP health check" in status.without_backend.text
