@@ -11,6 +11,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 from tests.support.paths import ROOT
@@ -70,10 +71,20 @@ def build_tree(release: str) -> None:
         (TREE / name).symlink_to(ROOT / name)
     for name in ("expected_differences.py", "differences.toml"):
         shutil.copy(HERE / name, TREE)
+    update_shown_output()
     for old, new in MOVED_MODULES.items():
         alias = TREE.joinpath(*old.split(".")).with_suffix(".py")
         alias.parent.mkdir(exist_ok=True)
         alias.write_text(f"import sys\n\nimport {new}\n\nsys.modules[__name__] = {new}\n")
+
+
+def update_shown_output() -> None:
+    """Update the changed output that the release's manual shows, because tests compare with the manual."""
+    for text in tomllib.loads((HERE / "differences.toml").read_text()).get("text", ()):
+        page = TREE / text["page"]
+        if text["old"] not in page.read_text():
+            sys.exit(f"make compat: the release's {text['page']} lacks a text of differences.toml: remove it")
+        page.write_text(page.read_text().replace(text["old"], text["new"]))
 
 
 def missing_files(release: str) -> list[str]:
