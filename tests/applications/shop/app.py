@@ -1,6 +1,7 @@
 """A web application with the fault that the variable FAULT names, and the commands `migrate` and `worker`.
 
 It exits at once on SIGTERM, so a stop without a drain loses the requests in flight.
+With the FAULT "graceful", it first finishes its requests for /slow.
 """
 
 import json
@@ -18,6 +19,7 @@ POST_TIME = 0.3
 REPORT_TIME = 7
 SLOW_TIME = 20
 DATABASE_OUTAGE = Path("/dev/shm/database-outage")
+open_slow_requests = set()
 
 
 def status_of(method: str, path: str) -> int:
@@ -42,13 +44,17 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         if self.path == "/slow":
+            open_slow_requests.add(self)
             time.sleep(SLOW_TIME)
         body = json.dumps({"host": socket.gethostname()}).encode()
         self.send_response_only(status_of(self.command, self.path))
         self.send_header("Content-Length", str(len(body)))
         self.send_header("X-Client", self.headers.get("X-Forwarded-For", ""))
         self.end_headers()
-        self.wfile.write(body)
+        try:
+            self.wfile.write(body)
+        finally:
+            open_slow_requests.discard(self)
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -56,8 +62,14 @@ class Handler(BaseHTTPRequestHandler):
         self.do_GET()
 
 
+def stop(*_: object) -> None:
+    while FAULT == "graceful" and open_slow_requests:
+        time.sleep(0.1)
+    os._exit(0)
+
+
 def main(command: str = "serve") -> None:
-    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    signal.signal(signal.SIGTERM, stop)
     os.write(1, f"shop: {command}\n".encode())
     if command == "serve" and FAULT == "crash":
         sys.exit("shop: cannot reach the database")

@@ -260,6 +260,9 @@ class KubernetesSite(Site):
             self.type(f"kubectl apply -f - <<EOT{VOLUME.format(name=name)}EOT")
         super().turn_on_https()
 
+    def prepare_for_long_requests(self) -> None:
+        """Do nothing, because the application's pods outlive the load balancers."""
+
     def replace_balancers(self) -> None:
         (commands,) = self.blocks("Replace the load balancers")
         has_https = "gossip/https" in self.settings.read_text()

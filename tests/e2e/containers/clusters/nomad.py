@@ -152,6 +152,9 @@ class NomadSite(Site):
         assert "rolling back" in latest["StatusDescription"]
         return latest["TaskGroups"]["web"]["PlacedAllocs"]
 
+    def prepare_for_long_requests(self) -> None:
+        self.update("graceful", "graceful")
+
     def replace_balancers(self) -> None:
         tag = self.api("job/site")["Version"] + 2  # one that no earlier replacement has used
         (commands,) = self.blocks("Replace the load balancers")

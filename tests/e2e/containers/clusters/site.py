@@ -81,6 +81,10 @@ class Site(ABC):
     def replace_balancers(self) -> None:
         """Follow the page's section on that."""
 
+    @abstractmethod
+    def prepare_for_long_requests(self) -> None:
+        """Follow the page's advice, so that `replace_balancers` lets requests of 20 s finish."""
+
     def type(self, commands: str) -> str:
         docker = f'docker() {{ if [ $1 = push ]; then {self.push_command()}; else command docker "$@"; fi; }}'
         variables = f"export PATH={shlex.quote(PATH)} KUBECONFIG={self.nodes[0].folder}/kubeconfig"

@@ -105,6 +105,7 @@ def test_release_that_passes_only_its_health_check_is_drained_at_its_first_repli
 
 
 def test_rollout_of_the_load_balancers_finishes_requests_of_20_seconds(site: Site) -> None:
+    site.prepare_for_long_requests()
     old = site.balancers()
     slow = Traffic("slow", 1, Http(path="/slow", port=80))
     with site.load("load balancers", slow, max_stall=20 + MAX_STALL) as load:
