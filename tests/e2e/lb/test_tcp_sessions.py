@@ -32,10 +32,10 @@ PLAIN = """listen plain
 """
 
 
-def have_both_passed(balancer):
+def have_passed(balancer, *servers):
     """A server is also UP before its first check, when the application may not listen yet."""
-    has_results = balancer.ask_haproxy("show stat").count("L7OK") == 2
-    return has_results and balancer.servers() == {"web-1": "UP", "first": "UP"}
+    has_results = balancer.ask_haproxy("show stat").count("L7OK") == len(servers)
+    return has_results and balancer.servers() == dict.fromkeys(servers, "UP")
 
 
 def name_behind(session):
@@ -49,7 +49,7 @@ def run_faults(folder, options):
         balancer = site.add_balancer(flags={"backend": "web"}, config=config)
         host = start_host(site)
         eventually(lambda: "configuration deployed" in balancer.log(), TIMEOUT, balancer.status)
-        eventually(lambda: have_both_passed(balancer), TIMEOUT, balancer.status)
+        eventually(lambda: have_passed(balancer, "web-1", "first"), TIMEOUT, balancer.status)
         sessions = []
         for port in (MANAGED_PORT, PLAIN_PORT):
             session = HTTPConnection(balancer.address, port, timeout=TIMEOUT)
@@ -65,6 +65,8 @@ def run_faults(folder, options):
         assert [name_behind(session) for session in sessions] == [host.name] * 2
 
         if not options:  # otherwise the operator has asked HAProxy to close the sessions
+            # Without a passed check in between, the two outages would count as one, of a vanished host.
+            eventually(lambda: have_passed(balancer, "web-1", "web-2", "first"), TIMEOUT, balancer.status)
             site.wait_until_idle()
             with packet_loss(host):
                 time.sleep(OUTAGE_TIME)
