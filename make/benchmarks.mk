@@ -16,7 +16,7 @@ bench-data-path: $(VENV)/ready peers  ## HAProxy's CPU time per request, beside 
 	@command -v h2load >/dev/null || $(UNPACK) nghttp2-client
 	$(BIN)/python -m benchmarks.data_path $(ARGS)
 
-matrix: $(VENV)/ready system-peers .haproxy/3.0/haproxy  ## lost requests beside the last release and plain HAProxy, into docs/results/matrix.svg (45 min, root, idle machine)
+matrix: $(VENV)/ready system-peers .haproxy/3.0/haproxy  ## lost requests beside the last release and plain HAProxy, into docs/results/matrix.svg (25 min, root, idle machine)
 	$(BIN)/python -m benchmarks.matrix $(or $(ARGS),--picture docs/results/matrix.svg)
 
 scorecard: $(VENV)/ready system-peers  ## what visitors of the README's site see, beside the last release (13 min, Docker, idle machine)
