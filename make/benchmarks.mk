@@ -3,7 +3,7 @@
 .PHONY: bench converge bench-guard bench-data-path matrix scorecard papers mutants
 
 bench converge bench-guard: $(VENV)/ready peers
-bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (30 min, idle machine)
+bench:  ## convergence, start and CPU time beside Serf, into docs/results.md (20 to 30 min, idle machine)
 	$(BIN)/python -m benchmarks.comparison $@ $(ARGS)
 
 converge:  ## convergence of real agents beside Serf and the simulator, into build/ (3 min, ARGS="--agents 32")
